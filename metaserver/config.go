@@ -196,7 +196,10 @@ func (c *Config) LoopbackCalls() []string {
 	if !c.LoopbackBackupAdmin {
 		return nil
 	}
-	return []string{"AddRepository", "UpdateRepository", "RemoveRepository", "DeleteBackup", "DeleteOrphanedBackups", "RecoverCluster"}
+	return []string{
+		"AddRepository", "UpdateRepository", "RemoveRepository", "DeleteBackup", "DeleteOrphanedBackups", "RecoverCluster",
+		"ScanLuns", "CreateFromLuns", "ReleaseLuns", "ChangeFill",
+	}
 }
 
 // sealKey reads seal-key-file. The result is zero without that setting.

@@ -6,6 +6,7 @@
 //   - in the metadata: which hosts may still have a volume, which volumes were shared on request, which drives are erased
 //     after their removal, whether the encryption of volume data was declined, and which volumes are reserved
 //   - on data disks: the revoked credentials, and the list of reserved volumes
+//   - in the metadata and in copysets: fills, and the identities of LUNs from another SAN
 //   - in repositories: owner records, and their keys, sealed for the recovery key
 //
 // These are written at level 8 too, because the previous release ignores them:
@@ -37,6 +38,8 @@ const (
 	EtcdContacts Level = 9
 	// ReservedSpace is the level from which every chunkserver keeps the space of reserved volumes.
 	ReservedSpace Level = 9
+	// Fills is the level from which every daemon knows unfilled blocks, and bases from other volumes after a rollback.
+	Fills Level = 9
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Safeguards
 )

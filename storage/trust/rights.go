@@ -161,6 +161,8 @@ var methods = map[string]Right{
 	metav1.Admin_FlattenVolume_FullMethodName:    operate,
 	metav1.Admin_MoveVolume_FullMethodName:       operate,
 	metav1.Admin_RollbackVolume_FullMethodName:   operate,
+	metav1.Admin_CloneVolumes_FullMethodName:     operate,
+	metav1.Admin_RollbackVolumes_FullMethodName:  operate,
 	metav1.Admin_BeginImport_FullMethodName:      operate,
 	metav1.Admin_WriteImport_FullMethodName:      operate,
 	metav1.Admin_FinishImport_FullMethodName:     operate,
@@ -196,7 +198,13 @@ var methods = map[string]Right{
 	metav1.Admin_RemoveChannel_FullMethodName: keys,
 	metav1.Admin_TestChannel_FullMethodName:   keys,
 
-	metav1.Admin_OpenTransfer_FullMethodName:     operate,
+	metav1.Admin_OpenTransfer_FullMethodName: operate,
+
+	// These make workers connect to an address of the caller's choice, or change where a fill's credentials go.
+	metav1.Admin_ScanLuns_FullMethodName:         keys,
+	metav1.Admin_CreateFromLuns_FullMethodName:   keys,
+	metav1.Admin_ReleaseLuns_FullMethodName:      keys,
+	metav1.Admin_ChangeFill_FullMethodName:       keys,
 	metav1.Admin_AddRepository_FullMethodName:    keys,
 	metav1.Admin_UpdateRepository_FullMethodName: keys,
 	metav1.Admin_ListRepositories_FullMethodName: view,
@@ -212,6 +220,7 @@ var methods = map[string]Right{
 	metav1.Admin_DeleteBackup_FullMethodName:     keys,
 	metav1.Admin_PruneRepository_FullMethodName:  admin,
 	metav1.Admin_RestoreBackup_FullMethodName:    operate,
+	metav1.Admin_RestoreLive_FullMethodName:      operate,
 	metav1.Admin_CreateStandby_FullMethodName:    operate,
 	metav1.Admin_ListStandbys_FullMethodName:     view,
 	metav1.Admin_TestStandby_FullMethodName:      operate,
@@ -223,6 +232,7 @@ var methods = map[string]Right{
 	metav1.Admin_DeleteOrphanedBackups_FullMethodName: keys,
 
 	metav1.Node_ReportWorker_FullMethodName:    workers,
+	metav1.Node_ReportFills_FullMethodName:     workers,
 	metav1.Node_ClaimWork_FullMethodName:       workers,
 	metav1.Node_FinishClaim_FullMethodName:     workers,
 	metav1.Node_ShowRoutes_FullMethodName:      workers,

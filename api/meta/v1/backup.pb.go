@@ -141,7 +141,9 @@ type VolumeBackup struct {
 	// previous release, and in old ones.
 	Sequence uint64 `protobuf:"varint,25,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// maybe_older means that a backup with a lower id may have newer data, which `sequence` then shows. Otherwise none has.
-	MaybeOlder    bool `protobuf:"varint,26,opt,name=maybe_older,json=maybeOlder,proto3" json:"maybe_older,omitempty"`
+	MaybeOlder bool `protobuf:"varint,26,opt,name=maybe_older,json=maybeOlder,proto3" json:"maybe_older,omitempty"`
+	// identity is as in Volume.
+	Identity      *DiskIdentity `protobuf:"bytes,321,opt,name=identity,proto3" json:"identity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -363,6 +365,13 @@ func (x *VolumeBackup) GetMaybeOlder() bool {
 		return x.MaybeOlder
 	}
 	return false
+}
+
+func (x *VolumeBackup) GetIdentity() *DiskIdentity {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
 }
 
 // GroupMember is a volume of a backup.
@@ -1382,11 +1391,11 @@ var File_api_meta_v1_backup_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_backup_proto_rawDesc = "" +
 	"\n" +
-	"\x18api/meta/v1/backup.proto\x12\x0eashlar.meta.v1\"M\n" +
+	"\x18api/meta/v1/backup.proto\x12\x0eashlar.meta.v1\x1a\x1aapi/meta/v1/identity.proto\"M\n" +
 	"\tBackupRef\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06family\x18\x02 \x01(\tR\x06family\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\tR\x02id\"\xdf\a\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\"\x9a\b\n" +
 	"\fVolumeBackup\x12+\n" +
 	"\x03ref\x18\x01 \x01(\v2\x19.ashlar.meta.v1.BackupRefR\x03ref\x12\x1e\n" +
 	"\n" +
@@ -1421,7 +1430,8 @@ const file_api_meta_v1_backup_proto_rawDesc = "" +
 	"\x0ebefore_salvage\x18\x18 \x01(\bR\rbeforeSalvage\x12\x1a\n" +
 	"\bsequence\x18\x19 \x01(\x04R\bsequence\x12\x1f\n" +
 	"\vmaybe_older\x18\x1a \x01(\bR\n" +
-	"maybeOlder\"=\n" +
+	"maybeOlder\x129\n" +
+	"\bidentity\x18\xc1\x02 \x01(\v2\x1c.ashlar.meta.v1.DiskIdentityR\bidentity\"=\n" +
 	"\vGroupMember\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x16\n" +
 	"\x06family\x18\x02 \x01(\tR\x06family\"r\n" +
@@ -1541,6 +1551,7 @@ var file_api_meta_v1_backup_proto_goTypes = []any{
 	(*DeleteOrphanedBackupsRequest)(nil), // 14: ashlar.meta.v1.DeleteOrphanedBackupsRequest
 	(*PruneRepositoryRequest)(nil),       // 15: ashlar.meta.v1.PruneRepositoryRequest
 	(*BackupStatus)(nil),                 // 16: ashlar.meta.v1.BackupStatus
+	(*DiskIdentity)(nil),                 // 17: ashlar.meta.v1.DiskIdentity
 }
 var file_api_meta_v1_backup_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.VolumeBackup.ref:type_name -> ashlar.meta.v1.BackupRef
@@ -1548,17 +1559,18 @@ var file_api_meta_v1_backup_proto_depIdxs = []int32{
 	0,  // 2: ashlar.meta.v1.VolumeBackup.parent:type_name -> ashlar.meta.v1.BackupRef
 	0,  // 3: ashlar.meta.v1.VolumeBackup.origin:type_name -> ashlar.meta.v1.BackupRef
 	0,  // 4: ashlar.meta.v1.VolumeBackup.unchanged_since:type_name -> ashlar.meta.v1.BackupRef
-	1,  // 5: ashlar.meta.v1.ListBackupsReply.backups:type_name -> ashlar.meta.v1.VolumeBackup
-	3,  // 6: ashlar.meta.v1.ShowBackupRequest.backup:type_name -> ashlar.meta.v1.BackupSelector
-	1,  // 7: ashlar.meta.v1.ShowBackupReply.backups:type_name -> ashlar.meta.v1.VolumeBackup
-	3,  // 8: ashlar.meta.v1.VerifyBackupRequest.backup:type_name -> ashlar.meta.v1.BackupSelector
-	3,  // 9: ashlar.meta.v1.DeleteBackupRequest.backup:type_name -> ashlar.meta.v1.BackupSelector
-	11, // 10: ashlar.meta.v1.ListOrphanedBackupsReply.orphans:type_name -> ashlar.meta.v1.OrphanedBackups
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	17, // 5: ashlar.meta.v1.VolumeBackup.identity:type_name -> ashlar.meta.v1.DiskIdentity
+	1,  // 6: ashlar.meta.v1.ListBackupsReply.backups:type_name -> ashlar.meta.v1.VolumeBackup
+	3,  // 7: ashlar.meta.v1.ShowBackupRequest.backup:type_name -> ashlar.meta.v1.BackupSelector
+	1,  // 8: ashlar.meta.v1.ShowBackupReply.backups:type_name -> ashlar.meta.v1.VolumeBackup
+	3,  // 9: ashlar.meta.v1.VerifyBackupRequest.backup:type_name -> ashlar.meta.v1.BackupSelector
+	3,  // 10: ashlar.meta.v1.DeleteBackupRequest.backup:type_name -> ashlar.meta.v1.BackupSelector
+	11, // 11: ashlar.meta.v1.ListOrphanedBackupsReply.orphans:type_name -> ashlar.meta.v1.OrphanedBackups
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_backup_proto_init() }
@@ -1566,6 +1578,7 @@ func file_api_meta_v1_backup_proto_init() {
 	if File_api_meta_v1_backup_proto != nil {
 		return
 	}
+	file_api_meta_v1_identity_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

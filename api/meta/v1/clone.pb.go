@@ -459,6 +459,177 @@ func (x *RollbackVolumeRequest) GetKeepAs() string {
 	return ""
 }
 
+type CloneVolumesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// clones has 1 to 32 entries.
+	Clones        []*CloneVolumeRequest `protobuf:"bytes,1,rep,name=clones,proto3" json:"clones,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloneVolumesRequest) Reset() {
+	*x = CloneVolumesRequest{}
+	mi := &file_api_meta_v1_clone_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloneVolumesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloneVolumesRequest) ProtoMessage() {}
+
+func (x *CloneVolumesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_clone_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloneVolumesRequest.ProtoReflect.Descriptor instead.
+func (*CloneVolumesRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *CloneVolumesRequest) GetClones() []*CloneVolumeRequest {
+	if x != nil {
+		return x.Clones
+	}
+	return nil
+}
+
+type RollbackVolumesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volumes has 1 to 32 entries.
+	Volumes []*VolumeRollback `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// attached and keep_as are as in RollbackVolumeRequest.
+	Attached      bool   `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
+	KeepAs        string `protobuf:"bytes,3,opt,name=keep_as,json=keepAs,proto3" json:"keep_as,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RollbackVolumesRequest) Reset() {
+	*x = RollbackVolumesRequest{}
+	mi := &file_api_meta_v1_clone_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RollbackVolumesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RollbackVolumesRequest) ProtoMessage() {}
+
+func (x *RollbackVolumesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_clone_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RollbackVolumesRequest.ProtoReflect.Descriptor instead.
+func (*RollbackVolumesRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *RollbackVolumesRequest) GetVolumes() []*VolumeRollback {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *RollbackVolumesRequest) GetAttached() bool {
+	if x != nil {
+		return x.Attached
+	}
+	return false
+}
+
+func (x *RollbackVolumesRequest) GetKeepAs() string {
+	if x != nil {
+		return x.KeepAs
+	}
+	return ""
+}
+
+// VolumeRollback is one volume of a RollbackVolumesRequest.
+type VolumeRollback struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the name of the volume.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// snapshot is the name of the snapshot to revert to.
+	Snapshot string `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// snapshot_volume is the name of the snapshot's volume. Empty selects the volume itself.
+	SnapshotVolume string `protobuf:"bytes,3,opt,name=snapshot_volume,json=snapshotVolume,proto3" json:"snapshot_volume,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *VolumeRollback) Reset() {
+	*x = VolumeRollback{}
+	mi := &file_api_meta_v1_clone_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeRollback) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeRollback) ProtoMessage() {}
+
+func (x *VolumeRollback) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_clone_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeRollback.ProtoReflect.Descriptor instead.
+func (*VolumeRollback) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *VolumeRollback) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *VolumeRollback) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *VolumeRollback) GetSnapshotVolume() string {
+	if x != nil {
+		return x.SnapshotVolume
+	}
+	return ""
+}
+
 type WriteImportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// volume_id is the id of the volume that BeginImport returned.
@@ -471,7 +642,7 @@ type WriteImportRequest struct {
 
 func (x *WriteImportRequest) Reset() {
 	*x = WriteImportRequest{}
-	mi := &file_api_meta_v1_clone_proto_msgTypes[5]
+	mi := &file_api_meta_v1_clone_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -483,7 +654,7 @@ func (x *WriteImportRequest) String() string {
 func (*WriteImportRequest) ProtoMessage() {}
 
 func (x *WriteImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_clone_proto_msgTypes[5]
+	mi := &file_api_meta_v1_clone_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -496,7 +667,7 @@ func (x *WriteImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteImportRequest.ProtoReflect.Descriptor instead.
 func (*WriteImportRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *WriteImportRequest) GetVolumeId() uint64 {
@@ -526,7 +697,7 @@ type ImportPiece struct {
 
 func (x *ImportPiece) Reset() {
 	*x = ImportPiece{}
-	mi := &file_api_meta_v1_clone_proto_msgTypes[6]
+	mi := &file_api_meta_v1_clone_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -538,7 +709,7 @@ func (x *ImportPiece) String() string {
 func (*ImportPiece) ProtoMessage() {}
 
 func (x *ImportPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_clone_proto_msgTypes[6]
+	mi := &file_api_meta_v1_clone_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -551,7 +722,7 @@ func (x *ImportPiece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportPiece.ProtoReflect.Descriptor instead.
 func (*ImportPiece) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ImportPiece) GetOffset() uint64 {
@@ -583,7 +754,7 @@ type WriteImportReply struct {
 
 func (x *WriteImportReply) Reset() {
 	*x = WriteImportReply{}
-	mi := &file_api_meta_v1_clone_proto_msgTypes[7]
+	mi := &file_api_meta_v1_clone_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -595,7 +766,7 @@ func (x *WriteImportReply) String() string {
 func (*WriteImportReply) ProtoMessage() {}
 
 func (x *WriteImportReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_clone_proto_msgTypes[7]
+	mi := &file_api_meta_v1_clone_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -608,7 +779,7 @@ func (x *WriteImportReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteImportReply.ProtoReflect.Descriptor instead.
 func (*WriteImportReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{10}
 }
 
 type FinishImportRequest struct {
@@ -621,7 +792,7 @@ type FinishImportRequest struct {
 
 func (x *FinishImportRequest) Reset() {
 	*x = FinishImportRequest{}
-	mi := &file_api_meta_v1_clone_proto_msgTypes[8]
+	mi := &file_api_meta_v1_clone_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -633,7 +804,7 @@ func (x *FinishImportRequest) String() string {
 func (*FinishImportRequest) ProtoMessage() {}
 
 func (x *FinishImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_clone_proto_msgTypes[8]
+	mi := &file_api_meta_v1_clone_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -646,7 +817,7 @@ func (x *FinishImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishImportRequest.ProtoReflect.Descriptor instead.
 func (*FinishImportRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_clone_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *FinishImportRequest) GetVolumeId() uint64 {
@@ -692,7 +863,17 @@ const file_api_meta_v1_clone_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x1a\n" +
 	"\battached\x18\x03 \x01(\bR\battached\x12\x17\n" +
-	"\akeep_as\x18\x04 \x01(\tR\x06keepAs\"f\n" +
+	"\akeep_as\x18\x04 \x01(\tR\x06keepAs\"Q\n" +
+	"\x13CloneVolumesRequest\x12:\n" +
+	"\x06clones\x18\x01 \x03(\v2\".ashlar.meta.v1.CloneVolumeRequestR\x06clones\"\x87\x01\n" +
+	"\x16RollbackVolumesRequest\x128\n" +
+	"\avolumes\x18\x01 \x03(\v2\x1e.ashlar.meta.v1.VolumeRollbackR\avolumes\x12\x1a\n" +
+	"\battached\x18\x02 \x01(\bR\battached\x12\x17\n" +
+	"\akeep_as\x18\x03 \x01(\tR\x06keepAs\"i\n" +
+	"\x0eVolumeRollback\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12'\n" +
+	"\x0fsnapshot_volume\x18\x03 \x01(\tR\x0esnapshotVolume\"f\n" +
 	"\x12WriteImportRequest\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeId\x123\n" +
 	"\x06pieces\x18\x02 \x03(\v2\x1b.ashlar.meta.v1.ImportPieceR\x06pieces\"M\n" +
@@ -722,29 +903,34 @@ func file_api_meta_v1_clone_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_clone_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_meta_v1_clone_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_api_meta_v1_clone_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_api_meta_v1_clone_proto_goTypes = []any{
-	(FlattenAdvice)(0),            // 0: ashlar.meta.v1.FlattenAdvice
-	(*Base)(nil),                  // 1: ashlar.meta.v1.Base
-	(*Work)(nil),                  // 2: ashlar.meta.v1.Work
-	(*CloneVolumeRequest)(nil),    // 3: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),  // 4: ashlar.meta.v1.FlattenVolumeRequest
-	(*RollbackVolumeRequest)(nil), // 5: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),    // 6: ashlar.meta.v1.WriteImportRequest
-	(*ImportPiece)(nil),           // 7: ashlar.meta.v1.ImportPiece
-	(*WriteImportReply)(nil),      // 8: ashlar.meta.v1.WriteImportReply
-	(*FinishImportRequest)(nil),   // 9: ashlar.meta.v1.FinishImportRequest
-	nil,                           // 10: ashlar.meta.v1.CloneVolumeRequest.LabelsEntry
+	(FlattenAdvice)(0),             // 0: ashlar.meta.v1.FlattenAdvice
+	(*Base)(nil),                   // 1: ashlar.meta.v1.Base
+	(*Work)(nil),                   // 2: ashlar.meta.v1.Work
+	(*CloneVolumeRequest)(nil),     // 3: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),   // 4: ashlar.meta.v1.FlattenVolumeRequest
+	(*RollbackVolumeRequest)(nil),  // 5: ashlar.meta.v1.RollbackVolumeRequest
+	(*CloneVolumesRequest)(nil),    // 6: ashlar.meta.v1.CloneVolumesRequest
+	(*RollbackVolumesRequest)(nil), // 7: ashlar.meta.v1.RollbackVolumesRequest
+	(*VolumeRollback)(nil),         // 8: ashlar.meta.v1.VolumeRollback
+	(*WriteImportRequest)(nil),     // 9: ashlar.meta.v1.WriteImportRequest
+	(*ImportPiece)(nil),            // 10: ashlar.meta.v1.ImportPiece
+	(*WriteImportReply)(nil),       // 11: ashlar.meta.v1.WriteImportReply
+	(*FinishImportRequest)(nil),    // 12: ashlar.meta.v1.FinishImportRequest
+	nil,                            // 13: ashlar.meta.v1.CloneVolumeRequest.LabelsEntry
 }
 var file_api_meta_v1_clone_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.Base.flatten:type_name -> ashlar.meta.v1.FlattenAdvice
-	10, // 1: ashlar.meta.v1.CloneVolumeRequest.labels:type_name -> ashlar.meta.v1.CloneVolumeRequest.LabelsEntry
-	7,  // 2: ashlar.meta.v1.WriteImportRequest.pieces:type_name -> ashlar.meta.v1.ImportPiece
-	3,  // [3:3] is the sub-list for method output_type
-	3,  // [3:3] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	13, // 1: ashlar.meta.v1.CloneVolumeRequest.labels:type_name -> ashlar.meta.v1.CloneVolumeRequest.LabelsEntry
+	3,  // 2: ashlar.meta.v1.CloneVolumesRequest.clones:type_name -> ashlar.meta.v1.CloneVolumeRequest
+	8,  // 3: ashlar.meta.v1.RollbackVolumesRequest.volumes:type_name -> ashlar.meta.v1.VolumeRollback
+	10, // 4: ashlar.meta.v1.WriteImportRequest.pieces:type_name -> ashlar.meta.v1.ImportPiece
+	5,  // [5:5] is the sub-list for method output_type
+	5,  // [5:5] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_clone_proto_init() }
@@ -759,7 +945,7 @@ func file_api_meta_v1_clone_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_clone_proto_rawDesc), len(file_api_meta_v1_clone_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   10,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -257,7 +257,7 @@ func (x MemberChange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MemberChange_Kind.Descriptor instead.
 func (MemberChange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88, 0}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89, 0}
 }
 
 // NotActive is the detail of the FAILED_PRECONDITION error that a standby returns.
@@ -511,6 +511,10 @@ type Volume struct {
 	Reserved bool `protobuf:"varint,810,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	// reserved_ended is set by UndeleteVolume if the volume was reserved, and is now thin because the space is gone.
 	ReservedEnded bool `protobuf:"varint,811,opt,name=reserved_ended,json=reservedEnded,proto3" json:"reserved_ended,omitempty"`
+	// fill is set while the volume is being filled from a source. Hosts can use the volume meanwhile.
+	Fill *Fill `protobuf:"bytes,902,opt,name=fill,proto3" json:"fill,omitempty"`
+	// identity is set if hosts see the identity of a LUN of another SAN in place of naa and serial.
+	Identity      *DiskIdentity `protobuf:"bytes,903,opt,name=identity,proto3" json:"identity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -888,6 +892,20 @@ func (x *Volume) GetReservedEnded() bool {
 	return false
 }
 
+func (x *Volume) GetFill() *Fill {
+	if x != nil {
+		return x.Fill
+	}
+	return nil
+}
+
+func (x *Volume) GetIdentity() *DiskIdentity {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
 type Range struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// first is the index of the range's first chunk.
@@ -1250,6 +1268,70 @@ func (x *ListVolumesRequest) GetAfter() string {
 	return ""
 }
 
+// ChangedVolumes is the result of a call for several volumes.
+type ChangedVolumes struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volumes are in the order of the request.
+	Volumes []*Volume `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// warnings are for the user.
+	Warnings []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// settings is as in Job.
+	Settings      []*RecoveryStep `protobuf:"bytes,3,rep,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangedVolumes) Reset() {
+	*x = ChangedVolumes{}
+	mi := &file_api_meta_v1_meta_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangedVolumes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangedVolumes) ProtoMessage() {}
+
+func (x *ChangedVolumes) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_meta_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangedVolumes.ProtoReflect.Descriptor instead.
+func (*ChangedVolumes) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ChangedVolumes) GetVolumes() []*Volume {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *ChangedVolumes) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+func (x *ChangedVolumes) GetSettings() []*RecoveryStep {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 type ListVolumesReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// volumes are sorted by name, with those whose space is being freed last. The trash is in the order of purging.
@@ -1267,7 +1349,7 @@ type ListVolumesReply struct {
 
 func (x *ListVolumesReply) Reset() {
 	*x = ListVolumesReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[7]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1361,7 @@ func (x *ListVolumesReply) String() string {
 func (*ListVolumesReply) ProtoMessage() {}
 
 func (x *ListVolumesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[7]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1374,7 @@ func (x *ListVolumesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesReply.ProtoReflect.Descriptor instead.
 func (*ListVolumesReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListVolumesReply) GetVolumes() []*Volume {
@@ -1333,7 +1415,7 @@ type ShowVolumeRequest struct {
 
 func (x *ShowVolumeRequest) Reset() {
 	*x = ShowVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[8]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1345,7 +1427,7 @@ func (x *ShowVolumeRequest) String() string {
 func (*ShowVolumeRequest) ProtoMessage() {}
 
 func (x *ShowVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[8]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1358,7 +1440,7 @@ func (x *ShowVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ShowVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ShowVolumeRequest) GetName() string {
@@ -1383,7 +1465,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[9]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1477,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[9]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1490,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -1442,7 +1524,7 @@ type AcceptVolumeRequest struct {
 
 func (x *AcceptVolumeRequest) Reset() {
 	*x = AcceptVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[10]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1536,7 @@ func (x *AcceptVolumeRequest) String() string {
 func (*AcceptVolumeRequest) ProtoMessage() {}
 
 func (x *AcceptVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[10]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1549,7 @@ func (x *AcceptVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptVolumeRequest.ProtoReflect.Descriptor instead.
 func (*AcceptVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AcceptVolumeRequest) GetName() string {
@@ -1489,7 +1571,7 @@ type RenameVolumeRequest struct {
 
 func (x *RenameVolumeRequest) Reset() {
 	*x = RenameVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[11]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1501,7 +1583,7 @@ func (x *RenameVolumeRequest) String() string {
 func (*RenameVolumeRequest) ProtoMessage() {}
 
 func (x *RenameVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[11]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1514,7 +1596,7 @@ func (x *RenameVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RenameVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RenameVolumeRequest) GetName() string {
@@ -1548,7 +1630,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[12]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1642,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[12]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,7 +1655,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -1617,7 +1699,7 @@ type DeleteVolumeReply struct {
 
 func (x *DeleteVolumeReply) Reset() {
 	*x = DeleteVolumeReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[13]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1629,7 +1711,7 @@ func (x *DeleteVolumeReply) String() string {
 func (*DeleteVolumeReply) ProtoMessage() {}
 
 func (x *DeleteVolumeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[13]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1642,7 +1724,7 @@ func (x *DeleteVolumeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeReply.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{13}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteVolumeReply) GetPendingCopysets() []uint64 {
@@ -1678,7 +1760,7 @@ type UndeleteVolumeRequest struct {
 
 func (x *UndeleteVolumeRequest) Reset() {
 	*x = UndeleteVolumeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[14]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1690,7 +1772,7 @@ func (x *UndeleteVolumeRequest) String() string {
 func (*UndeleteVolumeRequest) ProtoMessage() {}
 
 func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[14]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1703,7 +1785,7 @@ func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{14}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UndeleteVolumeRequest) GetVolume() string {
@@ -1746,7 +1828,7 @@ type Target struct {
 
 func (x *Target) Reset() {
 	*x = Target{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[15]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1758,7 +1840,7 @@ func (x *Target) String() string {
 func (*Target) ProtoMessage() {}
 
 func (x *Target) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[15]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1771,7 +1853,7 @@ func (x *Target) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Target.ProtoReflect.Descriptor instead.
 func (*Target) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{15}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Target) GetIqn() string {
@@ -1845,7 +1927,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[16]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1857,7 +1939,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[16]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1870,7 +1952,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{16}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Redirect) GetGateway() string {
@@ -1910,7 +1992,7 @@ type LUN struct {
 
 func (x *LUN) Reset() {
 	*x = LUN{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[17]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1922,7 +2004,7 @@ func (x *LUN) String() string {
 func (*LUN) ProtoMessage() {}
 
 func (x *LUN) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[17]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1935,7 +2017,7 @@ func (x *LUN) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LUN.ProtoReflect.Descriptor instead.
 func (*LUN) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{17}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LUN) GetLun() uint32 {
@@ -1996,7 +2078,7 @@ type Initiator struct {
 
 func (x *Initiator) Reset() {
 	*x = Initiator{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[18]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2008,7 +2090,7 @@ func (x *Initiator) String() string {
 func (*Initiator) ProtoMessage() {}
 
 func (x *Initiator) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[18]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2021,7 +2103,7 @@ func (x *Initiator) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Initiator.ProtoReflect.Descriptor instead.
 func (*Initiator) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{18}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Initiator) GetName() string {
@@ -2105,7 +2187,7 @@ type CreateTargetRequest struct {
 
 func (x *CreateTargetRequest) Reset() {
 	*x = CreateTargetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[19]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2117,7 +2199,7 @@ func (x *CreateTargetRequest) String() string {
 func (*CreateTargetRequest) ProtoMessage() {}
 
 func (x *CreateTargetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[19]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2130,7 +2212,7 @@ func (x *CreateTargetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTargetRequest.ProtoReflect.Descriptor instead.
 func (*CreateTargetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{19}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CreateTargetRequest) GetIqn() string {
@@ -2152,7 +2234,7 @@ type ListTargetsRequest struct {
 
 func (x *ListTargetsRequest) Reset() {
 	*x = ListTargetsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[20]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2164,7 +2246,7 @@ func (x *ListTargetsRequest) String() string {
 func (*ListTargetsRequest) ProtoMessage() {}
 
 func (x *ListTargetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[20]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2177,7 +2259,7 @@ func (x *ListTargetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTargetsRequest.ProtoReflect.Descriptor instead.
 func (*ListTargetsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{20}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListTargetsRequest) GetLimit() uint32 {
@@ -2208,7 +2290,7 @@ type ListTargetsReply struct {
 
 func (x *ListTargetsReply) Reset() {
 	*x = ListTargetsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[21]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2302,7 @@ func (x *ListTargetsReply) String() string {
 func (*ListTargetsReply) ProtoMessage() {}
 
 func (x *ListTargetsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[21]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2315,7 @@ func (x *ListTargetsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTargetsReply.ProtoReflect.Descriptor instead.
 func (*ListTargetsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{21}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListTargetsReply) GetTargets() []*Target {
@@ -2267,7 +2349,7 @@ type ShowTargetRequest struct {
 
 func (x *ShowTargetRequest) Reset() {
 	*x = ShowTargetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[22]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2279,7 +2361,7 @@ func (x *ShowTargetRequest) String() string {
 func (*ShowTargetRequest) ProtoMessage() {}
 
 func (x *ShowTargetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[22]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2292,7 +2374,7 @@ func (x *ShowTargetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowTargetRequest.ProtoReflect.Descriptor instead.
 func (*ShowTargetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{22}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ShowTargetRequest) GetIqn() string {
@@ -2312,7 +2394,7 @@ type DeleteTargetRequest struct {
 
 func (x *DeleteTargetRequest) Reset() {
 	*x = DeleteTargetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[23]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2406,7 @@ func (x *DeleteTargetRequest) String() string {
 func (*DeleteTargetRequest) ProtoMessage() {}
 
 func (x *DeleteTargetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[23]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2419,7 @@ func (x *DeleteTargetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTargetRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTargetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{23}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DeleteTargetRequest) GetIqn() string {
@@ -2357,7 +2439,7 @@ type DeleteTargetReply struct {
 
 func (x *DeleteTargetReply) Reset() {
 	*x = DeleteTargetReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[24]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2369,7 +2451,7 @@ func (x *DeleteTargetReply) String() string {
 func (*DeleteTargetReply) ProtoMessage() {}
 
 func (x *DeleteTargetReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[24]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2382,7 +2464,7 @@ func (x *DeleteTargetReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTargetReply.ProtoReflect.Descriptor instead.
 func (*DeleteTargetReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{24}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *DeleteTargetReply) GetPendingGateways() []string {
@@ -2415,7 +2497,7 @@ type MapLUNRequest struct {
 
 func (x *MapLUNRequest) Reset() {
 	*x = MapLUNRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[25]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2427,7 +2509,7 @@ func (x *MapLUNRequest) String() string {
 func (*MapLUNRequest) ProtoMessage() {}
 
 func (x *MapLUNRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[25]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2440,7 +2522,7 @@ func (x *MapLUNRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapLUNRequest.ProtoReflect.Descriptor instead.
 func (*MapLUNRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{25}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MapLUNRequest) GetIqn() string {
@@ -2512,7 +2594,7 @@ type MapVolumesRequest struct {
 
 func (x *MapVolumesRequest) Reset() {
 	*x = MapVolumesRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[26]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2524,7 +2606,7 @@ func (x *MapVolumesRequest) String() string {
 func (*MapVolumesRequest) ProtoMessage() {}
 
 func (x *MapVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[26]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2537,7 +2619,7 @@ func (x *MapVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapVolumesRequest.ProtoReflect.Descriptor instead.
 func (*MapVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{26}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MapVolumesRequest) GetIqn() string {
@@ -2597,7 +2679,7 @@ type UnmapLUNRequest struct {
 
 func (x *UnmapLUNRequest) Reset() {
 	*x = UnmapLUNRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[27]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2609,7 +2691,7 @@ func (x *UnmapLUNRequest) String() string {
 func (*UnmapLUNRequest) ProtoMessage() {}
 
 func (x *UnmapLUNRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[27]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2622,7 +2704,7 @@ func (x *UnmapLUNRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmapLUNRequest.ProtoReflect.Descriptor instead.
 func (*UnmapLUNRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{27}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UnmapLUNRequest) GetIqn() string {
@@ -2669,7 +2751,7 @@ type AllowInitiatorRequest struct {
 
 func (x *AllowInitiatorRequest) Reset() {
 	*x = AllowInitiatorRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[28]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2681,7 +2763,7 @@ func (x *AllowInitiatorRequest) String() string {
 func (*AllowInitiatorRequest) ProtoMessage() {}
 
 func (x *AllowInitiatorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[28]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2694,7 +2776,7 @@ func (x *AllowInitiatorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowInitiatorRequest.ProtoReflect.Descriptor instead.
 func (*AllowInitiatorRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{28}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AllowInitiatorRequest) GetIqn() string {
@@ -2775,7 +2857,7 @@ type AllowHostsRequest struct {
 
 func (x *AllowHostsRequest) Reset() {
 	*x = AllowHostsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[29]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2787,7 +2869,7 @@ func (x *AllowHostsRequest) String() string {
 func (*AllowHostsRequest) ProtoMessage() {}
 
 func (x *AllowHostsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[29]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2800,7 +2882,7 @@ func (x *AllowHostsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowHostsRequest.ProtoReflect.Descriptor instead.
 func (*AllowHostsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{29}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AllowHostsRequest) GetIqn() string {
@@ -2880,7 +2962,7 @@ type Host struct {
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[30]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2892,7 +2974,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[30]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2905,7 +2987,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{30}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Host) GetInitiator() string {
@@ -2935,7 +3017,7 @@ type ShowHostSecretsRequest struct {
 
 func (x *ShowHostSecretsRequest) Reset() {
 	*x = ShowHostSecretsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[31]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2947,7 +3029,7 @@ func (x *ShowHostSecretsRequest) String() string {
 func (*ShowHostSecretsRequest) ProtoMessage() {}
 
 func (x *ShowHostSecretsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[31]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2960,7 +3042,7 @@ func (x *ShowHostSecretsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowHostSecretsRequest.ProtoReflect.Descriptor instead.
 func (*ShowHostSecretsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{31}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ShowHostSecretsRequest) GetIqn() string {
@@ -2987,7 +3069,7 @@ type ShowHostSecretsReply struct {
 
 func (x *ShowHostSecretsReply) Reset() {
 	*x = ShowHostSecretsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[32]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2999,7 +3081,7 @@ func (x *ShowHostSecretsReply) String() string {
 func (*ShowHostSecretsReply) ProtoMessage() {}
 
 func (x *ShowHostSecretsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[32]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3012,7 +3094,7 @@ func (x *ShowHostSecretsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowHostSecretsReply.ProtoReflect.Descriptor instead.
 func (*ShowHostSecretsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{32}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ShowHostSecretsReply) GetInitiators() []*Initiator {
@@ -3037,7 +3119,7 @@ type DenyInitiatorRequest struct {
 
 func (x *DenyInitiatorRequest) Reset() {
 	*x = DenyInitiatorRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[33]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3049,7 +3131,7 @@ func (x *DenyInitiatorRequest) String() string {
 func (*DenyInitiatorRequest) ProtoMessage() {}
 
 func (x *DenyInitiatorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[33]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3062,7 +3144,7 @@ func (x *DenyInitiatorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DenyInitiatorRequest.ProtoReflect.Descriptor instead.
 func (*DenyInitiatorRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{33}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DenyInitiatorRequest) GetIqn() string {
@@ -3098,7 +3180,7 @@ type RedirectTargetRequest struct {
 
 func (x *RedirectTargetRequest) Reset() {
 	*x = RedirectTargetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[34]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3110,7 +3192,7 @@ func (x *RedirectTargetRequest) String() string {
 func (*RedirectTargetRequest) ProtoMessage() {}
 
 func (x *RedirectTargetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[34]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3123,7 +3205,7 @@ func (x *RedirectTargetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RedirectTargetRequest.ProtoReflect.Descriptor instead.
 func (*RedirectTargetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{34}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RedirectTargetRequest) GetIqn() string {
@@ -3198,7 +3280,7 @@ type Chunkserver struct {
 
 func (x *Chunkserver) Reset() {
 	*x = Chunkserver{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[35]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3210,7 +3292,7 @@ func (x *Chunkserver) String() string {
 func (*Chunkserver) ProtoMessage() {}
 
 func (x *Chunkserver) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[35]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3223,7 +3305,7 @@ func (x *Chunkserver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunkserver.ProtoReflect.Descriptor instead.
 func (*Chunkserver) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{35}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Chunkserver) GetId() uint64 {
@@ -3423,7 +3505,7 @@ type DiskHealth struct {
 
 func (x *DiskHealth) Reset() {
 	*x = DiskHealth{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[36]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3435,7 +3517,7 @@ func (x *DiskHealth) String() string {
 func (*DiskHealth) ProtoMessage() {}
 
 func (x *DiskHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[36]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3448,7 +3530,7 @@ func (x *DiskHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskHealth.ProtoReflect.Descriptor instead.
 func (*DiskHealth) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{36}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DiskHealth) GetLogSyncs() uint64 {
@@ -3565,7 +3647,7 @@ type DiskSpace struct {
 
 func (x *DiskSpace) Reset() {
 	*x = DiskSpace{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[37]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3577,7 +3659,7 @@ func (x *DiskSpace) String() string {
 func (*DiskSpace) ProtoMessage() {}
 
 func (x *DiskSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[37]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3590,7 +3672,7 @@ func (x *DiskSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpace.ProtoReflect.Descriptor instead.
 func (*DiskSpace) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{37}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DiskSpace) GetDataFile() uint64 {
@@ -3751,7 +3833,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[38]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3763,7 +3845,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[38]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3776,7 +3858,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{38}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Peer) GetId() uint64 {
@@ -3869,7 +3951,7 @@ type Copyset struct {
 
 func (x *Copyset) Reset() {
 	*x = Copyset{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[39]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3881,7 +3963,7 @@ func (x *Copyset) String() string {
 func (*Copyset) ProtoMessage() {}
 
 func (x *Copyset) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[39]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3894,7 +3976,7 @@ func (x *Copyset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Copyset.ProtoReflect.Descriptor instead.
 func (*Copyset) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{39}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Copyset) GetId() uint64 {
@@ -4005,7 +4087,7 @@ type TwoCopies struct {
 
 func (x *TwoCopies) Reset() {
 	*x = TwoCopies{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4017,7 +4099,7 @@ func (x *TwoCopies) String() string {
 func (*TwoCopies) ProtoMessage() {}
 
 func (x *TwoCopies) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4030,7 +4112,7 @@ func (x *TwoCopies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TwoCopies.ProtoReflect.Descriptor instead.
 func (*TwoCopies) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{40}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TwoCopies) GetCurrent() []uint64 {
@@ -4078,7 +4160,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4090,7 +4172,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4103,7 +4185,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{41}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Comparison) GetIndex() uint64 {
@@ -4164,7 +4246,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4176,7 +4258,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4189,7 +4271,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{42}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Operation) GetKind() string {
@@ -4270,7 +4352,7 @@ type ListChunkserversRequest struct {
 
 func (x *ListChunkserversRequest) Reset() {
 	*x = ListChunkserversRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4282,7 +4364,7 @@ func (x *ListChunkserversRequest) String() string {
 func (*ListChunkserversRequest) ProtoMessage() {}
 
 func (x *ListChunkserversRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4295,7 +4377,7 @@ func (x *ListChunkserversRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChunkserversRequest.ProtoReflect.Descriptor instead.
 func (*ListChunkserversRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{43}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{44}
 }
 
 type ListChunkserversReply struct {
@@ -4308,7 +4390,7 @@ type ListChunkserversReply struct {
 
 func (x *ListChunkserversReply) Reset() {
 	*x = ListChunkserversReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4320,7 +4402,7 @@ func (x *ListChunkserversReply) String() string {
 func (*ListChunkserversReply) ProtoMessage() {}
 
 func (x *ListChunkserversReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4333,7 +4415,7 @@ func (x *ListChunkserversReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChunkserversReply.ProtoReflect.Descriptor instead.
 func (*ListChunkserversReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{44}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListChunkserversReply) GetChunkservers() []*Chunkserver {
@@ -4353,7 +4435,7 @@ type ShowChunkserverRequest struct {
 
 func (x *ShowChunkserverRequest) Reset() {
 	*x = ShowChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4365,7 +4447,7 @@ func (x *ShowChunkserverRequest) String() string {
 func (*ShowChunkserverRequest) ProtoMessage() {}
 
 func (x *ShowChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4378,7 +4460,7 @@ func (x *ShowChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*ShowChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{45}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ShowChunkserverRequest) GetId() uint64 {
@@ -4402,7 +4484,7 @@ type ShowChunkserverReply struct {
 
 func (x *ShowChunkserverReply) Reset() {
 	*x = ShowChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4414,7 +4496,7 @@ func (x *ShowChunkserverReply) String() string {
 func (*ShowChunkserverReply) ProtoMessage() {}
 
 func (x *ShowChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4427,7 +4509,7 @@ func (x *ShowChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowChunkserverReply.ProtoReflect.Descriptor instead.
 func (*ShowChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{46}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ShowChunkserverReply) GetChunkserver() *Chunkserver {
@@ -4466,7 +4548,7 @@ type DamagedRange struct {
 
 func (x *DamagedRange) Reset() {
 	*x = DamagedRange{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4478,7 +4560,7 @@ func (x *DamagedRange) String() string {
 func (*DamagedRange) ProtoMessage() {}
 
 func (x *DamagedRange) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4491,7 +4573,7 @@ func (x *DamagedRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DamagedRange.ProtoReflect.Descriptor instead.
 func (*DamagedRange) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{47}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DamagedRange) GetOwner() string {
@@ -4533,7 +4615,7 @@ type DrainChunkserverRequest struct {
 
 func (x *DrainChunkserverRequest) Reset() {
 	*x = DrainChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4545,7 +4627,7 @@ func (x *DrainChunkserverRequest) String() string {
 func (*DrainChunkserverRequest) ProtoMessage() {}
 
 func (x *DrainChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4558,7 +4640,7 @@ func (x *DrainChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*DrainChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{48}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DrainChunkserverRequest) GetId() uint64 {
@@ -4599,7 +4681,7 @@ type RemoveChunkserverRequest struct {
 
 func (x *RemoveChunkserverRequest) Reset() {
 	*x = RemoveChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4611,7 +4693,7 @@ func (x *RemoveChunkserverRequest) String() string {
 func (*RemoveChunkserverRequest) ProtoMessage() {}
 
 func (x *RemoveChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4624,7 +4706,7 @@ func (x *RemoveChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*RemoveChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{49}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RemoveChunkserverRequest) GetId() uint64 {
@@ -4642,7 +4724,7 @@ type RemoveChunkserverReply struct {
 
 func (x *RemoveChunkserverReply) Reset() {
 	*x = RemoveChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4654,7 +4736,7 @@ func (x *RemoveChunkserverReply) String() string {
 func (*RemoveChunkserverReply) ProtoMessage() {}
 
 func (x *RemoveChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4667,7 +4749,7 @@ func (x *RemoveChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveChunkserverReply.ProtoReflect.Descriptor instead.
 func (*RemoveChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{50}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{51}
 }
 
 type ListGatewaysRequest struct {
@@ -4681,7 +4763,7 @@ type ListGatewaysRequest struct {
 
 func (x *ListGatewaysRequest) Reset() {
 	*x = ListGatewaysRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4693,7 +4775,7 @@ func (x *ListGatewaysRequest) String() string {
 func (*ListGatewaysRequest) ProtoMessage() {}
 
 func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4706,7 +4788,7 @@ func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGatewaysRequest.ProtoReflect.Descriptor instead.
 func (*ListGatewaysRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{51}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListGatewaysRequest) GetSettled() bool {
@@ -4726,7 +4808,7 @@ type ListGatewaysReply struct {
 
 func (x *ListGatewaysReply) Reset() {
 	*x = ListGatewaysReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4738,7 +4820,7 @@ func (x *ListGatewaysReply) String() string {
 func (*ListGatewaysReply) ProtoMessage() {}
 
 func (x *ListGatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4751,7 +4833,7 @@ func (x *ListGatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGatewaysReply.ProtoReflect.Descriptor instead.
 func (*ListGatewaysReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{52}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListGatewaysReply) GetGateways() []*Gateway {
@@ -4771,7 +4853,7 @@ type RemoveGatewayRequest struct {
 
 func (x *RemoveGatewayRequest) Reset() {
 	*x = RemoveGatewayRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4783,7 +4865,7 @@ func (x *RemoveGatewayRequest) String() string {
 func (*RemoveGatewayRequest) ProtoMessage() {}
 
 func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4796,7 +4878,7 @@ func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGatewayRequest.ProtoReflect.Descriptor instead.
 func (*RemoveGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{53}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RemoveGatewayRequest) GetName() string {
@@ -4814,7 +4896,7 @@ type RemoveGatewayReply struct {
 
 func (x *RemoveGatewayReply) Reset() {
 	*x = RemoveGatewayReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4826,7 +4908,7 @@ func (x *RemoveGatewayReply) String() string {
 func (*RemoveGatewayReply) ProtoMessage() {}
 
 func (x *RemoveGatewayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4839,7 +4921,7 @@ func (x *RemoveGatewayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGatewayReply.ProtoReflect.Descriptor instead.
 func (*RemoveGatewayReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{54}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{55}
 }
 
 // ShowAwaitedRequest identifies a call in progress by the value of its gRPC metadata key "ashlar-request".
@@ -4853,7 +4935,7 @@ type ShowAwaitedRequest struct {
 
 func (x *ShowAwaitedRequest) Reset() {
 	*x = ShowAwaitedRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4865,7 +4947,7 @@ func (x *ShowAwaitedRequest) String() string {
 func (*ShowAwaitedRequest) ProtoMessage() {}
 
 func (x *ShowAwaitedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4878,7 +4960,7 @@ func (x *ShowAwaitedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowAwaitedRequest.ProtoReflect.Descriptor instead.
 func (*ShowAwaitedRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{55}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ShowAwaitedRequest) GetRequest() string {
@@ -4900,7 +4982,7 @@ type ShowAwaitedReply struct {
 
 func (x *ShowAwaitedReply) Reset() {
 	*x = ShowAwaitedReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4912,7 +4994,7 @@ func (x *ShowAwaitedReply) String() string {
 func (*ShowAwaitedReply) ProtoMessage() {}
 
 func (x *ShowAwaitedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4925,7 +5007,7 @@ func (x *ShowAwaitedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowAwaitedReply.ProtoReflect.Descriptor instead.
 func (*ShowAwaitedReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{56}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ShowAwaitedReply) GetAwaited() string {
@@ -4943,7 +5025,7 @@ type ListCopysetsRequest struct {
 
 func (x *ListCopysetsRequest) Reset() {
 	*x = ListCopysetsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4955,7 +5037,7 @@ func (x *ListCopysetsRequest) String() string {
 func (*ListCopysetsRequest) ProtoMessage() {}
 
 func (x *ListCopysetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4968,7 +5050,7 @@ func (x *ListCopysetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopysetsRequest.ProtoReflect.Descriptor instead.
 func (*ListCopysetsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{57}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{58}
 }
 
 type ListCopysetsReply struct {
@@ -4981,7 +5063,7 @@ type ListCopysetsReply struct {
 
 func (x *ListCopysetsReply) Reset() {
 	*x = ListCopysetsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4993,7 +5075,7 @@ func (x *ListCopysetsReply) String() string {
 func (*ListCopysetsReply) ProtoMessage() {}
 
 func (x *ListCopysetsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5006,7 +5088,7 @@ func (x *ListCopysetsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopysetsReply.ProtoReflect.Descriptor instead.
 func (*ListCopysetsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{58}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListCopysetsReply) GetCopysets() []*Copyset {
@@ -5026,7 +5108,7 @@ type ShowCopysetRequest struct {
 
 func (x *ShowCopysetRequest) Reset() {
 	*x = ShowCopysetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5038,7 +5120,7 @@ func (x *ShowCopysetRequest) String() string {
 func (*ShowCopysetRequest) ProtoMessage() {}
 
 func (x *ShowCopysetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5051,7 +5133,7 @@ func (x *ShowCopysetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowCopysetRequest.ProtoReflect.Descriptor instead.
 func (*ShowCopysetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{59}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ShowCopysetRequest) GetId() uint64 {
@@ -5076,7 +5158,7 @@ type ReplacePeerRequest struct {
 
 func (x *ReplacePeerRequest) Reset() {
 	*x = ReplacePeerRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5088,7 +5170,7 @@ func (x *ReplacePeerRequest) String() string {
 func (*ReplacePeerRequest) ProtoMessage() {}
 
 func (x *ReplacePeerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5101,7 +5183,7 @@ func (x *ReplacePeerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplacePeerRequest.ProtoReflect.Descriptor instead.
 func (*ReplacePeerRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{60}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ReplacePeerRequest) GetCopyset() uint64 {
@@ -5141,7 +5223,7 @@ type ListSessionsRequest struct {
 
 func (x *ListSessionsRequest) Reset() {
 	*x = ListSessionsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5153,7 +5235,7 @@ func (x *ListSessionsRequest) String() string {
 func (*ListSessionsRequest) ProtoMessage() {}
 
 func (x *ListSessionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5166,7 +5248,7 @@ func (x *ListSessionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessionsRequest.ProtoReflect.Descriptor instead.
 func (*ListSessionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{61}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListSessionsRequest) GetTarget() string {
@@ -5224,7 +5306,7 @@ type ListSessionsReply struct {
 
 func (x *ListSessionsReply) Reset() {
 	*x = ListSessionsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5236,7 +5318,7 @@ func (x *ListSessionsReply) String() string {
 func (*ListSessionsReply) ProtoMessage() {}
 
 func (x *ListSessionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5249,7 +5331,7 @@ func (x *ListSessionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessionsReply.ProtoReflect.Descriptor instead.
 func (*ListSessionsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{62}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListSessionsReply) GetSessions() []*Session {
@@ -5347,7 +5429,7 @@ type Session struct {
 
 func (x *Session) Reset() {
 	*x = Session{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5359,7 +5441,7 @@ func (x *Session) String() string {
 func (*Session) ProtoMessage() {}
 
 func (x *Session) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5372,7 +5454,7 @@ func (x *Session) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Session.ProtoReflect.Descriptor instead.
 func (*Session) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{63}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Session) GetGateway() string {
@@ -5568,7 +5650,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5580,7 +5662,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5593,7 +5675,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{64}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Connection) GetCid() uint32 {
@@ -5639,7 +5721,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5651,7 +5733,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5664,7 +5746,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{65}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{66}
 }
 
 type ClusterStatusReply struct {
@@ -5744,7 +5826,7 @@ type ClusterStatusReply struct {
 
 func (x *ClusterStatusReply) Reset() {
 	*x = ClusterStatusReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5756,7 +5838,7 @@ func (x *ClusterStatusReply) String() string {
 func (*ClusterStatusReply) ProtoMessage() {}
 
 func (x *ClusterStatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5769,7 +5851,7 @@ func (x *ClusterStatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusReply.ProtoReflect.Descriptor instead.
 func (*ClusterStatusReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{66}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ClusterStatusReply) GetClusterId() string {
@@ -6032,7 +6114,7 @@ type EtcdMember struct {
 
 func (x *EtcdMember) Reset() {
 	*x = EtcdMember{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6044,7 +6126,7 @@ func (x *EtcdMember) String() string {
 func (*EtcdMember) ProtoMessage() {}
 
 func (x *EtcdMember) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6057,7 +6139,7 @@ func (x *EtcdMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdMember.ProtoReflect.Descriptor instead.
 func (*EtcdMember) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{67}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *EtcdMember) GetEndpoint() string {
@@ -6128,7 +6210,7 @@ type Metaserver struct {
 
 func (x *Metaserver) Reset() {
 	*x = Metaserver{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6140,7 +6222,7 @@ func (x *Metaserver) String() string {
 func (*Metaserver) ProtoMessage() {}
 
 func (x *Metaserver) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6153,7 +6235,7 @@ func (x *Metaserver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metaserver.ProtoReflect.Descriptor instead.
 func (*Metaserver) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{68}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Metaserver) GetName() string {
@@ -6239,7 +6321,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6251,7 +6333,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6264,7 +6346,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{69}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Gateway) GetId() uint64 {
@@ -6394,7 +6476,7 @@ type UpgradeStatusRequest struct {
 
 func (x *UpgradeStatusRequest) Reset() {
 	*x = UpgradeStatusRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6406,7 +6488,7 @@ func (x *UpgradeStatusRequest) String() string {
 func (*UpgradeStatusRequest) ProtoMessage() {}
 
 func (x *UpgradeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6419,7 +6501,7 @@ func (x *UpgradeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeStatusRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{70}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{71}
 }
 
 type FinishUpgradeRequest struct {
@@ -6430,7 +6512,7 @@ type FinishUpgradeRequest struct {
 
 func (x *FinishUpgradeRequest) Reset() {
 	*x = FinishUpgradeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6442,7 +6524,7 @@ func (x *FinishUpgradeRequest) String() string {
 func (*FinishUpgradeRequest) ProtoMessage() {}
 
 func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6455,7 +6537,7 @@ func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{71}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{72}
 }
 
 type UpgradeStatusReply struct {
@@ -6477,7 +6559,7 @@ type UpgradeStatusReply struct {
 
 func (x *UpgradeStatusReply) Reset() {
 	*x = UpgradeStatusReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6489,7 +6571,7 @@ func (x *UpgradeStatusReply) String() string {
 func (*UpgradeStatusReply) ProtoMessage() {}
 
 func (x *UpgradeStatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6502,7 +6584,7 @@ func (x *UpgradeStatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeStatusReply.ProtoReflect.Descriptor instead.
 func (*UpgradeStatusReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{72}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *UpgradeStatusReply) GetLevel() uint32 {
@@ -6567,7 +6649,7 @@ type UpgradeDaemon struct {
 
 func (x *UpgradeDaemon) Reset() {
 	*x = UpgradeDaemon{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6579,7 +6661,7 @@ func (x *UpgradeDaemon) String() string {
 func (*UpgradeDaemon) ProtoMessage() {}
 
 func (x *UpgradeDaemon) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6592,7 +6674,7 @@ func (x *UpgradeDaemon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeDaemon.ProtoReflect.Descriptor instead.
 func (*UpgradeDaemon) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{73}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *UpgradeDaemon) GetKind() string {
@@ -6674,7 +6756,7 @@ type RegisterChunkserverRequest struct {
 
 func (x *RegisterChunkserverRequest) Reset() {
 	*x = RegisterChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6686,7 +6768,7 @@ func (x *RegisterChunkserverRequest) String() string {
 func (*RegisterChunkserverRequest) ProtoMessage() {}
 
 func (x *RegisterChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6699,7 +6781,7 @@ func (x *RegisterChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*RegisterChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{74}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RegisterChunkserverRequest) GetId() uint64 {
@@ -6838,7 +6920,7 @@ type RegisterChunkserverReply struct {
 
 func (x *RegisterChunkserverReply) Reset() {
 	*x = RegisterChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6850,7 +6932,7 @@ func (x *RegisterChunkserverReply) String() string {
 func (*RegisterChunkserverReply) ProtoMessage() {}
 
 func (x *RegisterChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6863,7 +6945,7 @@ func (x *RegisterChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterChunkserverReply.ProtoReflect.Descriptor instead.
 func (*RegisterChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{75}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RegisterChunkserverReply) GetId() uint64 {
@@ -6938,7 +7020,7 @@ type ChunkserverHeartbeatRequest struct {
 
 func (x *ChunkserverHeartbeatRequest) Reset() {
 	*x = ChunkserverHeartbeatRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6950,7 +7032,7 @@ func (x *ChunkserverHeartbeatRequest) String() string {
 func (*ChunkserverHeartbeatRequest) ProtoMessage() {}
 
 func (x *ChunkserverHeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6963,7 +7045,7 @@ func (x *ChunkserverHeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverHeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*ChunkserverHeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{76}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ChunkserverHeartbeatRequest) GetId() uint64 {
@@ -7273,7 +7355,7 @@ type CopysetReport struct {
 
 func (x *CopysetReport) Reset() {
 	*x = CopysetReport{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7285,7 +7367,7 @@ func (x *CopysetReport) String() string {
 func (*CopysetReport) ProtoMessage() {}
 
 func (x *CopysetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7298,7 +7380,7 @@ func (x *CopysetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopysetReport.ProtoReflect.Descriptor instead.
 func (*CopysetReport) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CopysetReport) GetCopyset() uint64 {
@@ -7581,7 +7663,7 @@ type ReplicaDigest struct {
 
 func (x *ReplicaDigest) Reset() {
 	*x = ReplicaDigest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7593,7 +7675,7 @@ func (x *ReplicaDigest) String() string {
 func (*ReplicaDigest) ProtoMessage() {}
 
 func (x *ReplicaDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7606,7 +7688,7 @@ func (x *ReplicaDigest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaDigest.ProtoReflect.Descriptor instead.
 func (*ReplicaDigest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ReplicaDigest) GetIndex() uint64 {
@@ -7647,7 +7729,7 @@ type VolumeUsage struct {
 
 func (x *VolumeUsage) Reset() {
 	*x = VolumeUsage{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7659,7 +7741,7 @@ func (x *VolumeUsage) String() string {
 func (*VolumeUsage) ProtoMessage() {}
 
 func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7672,7 +7754,7 @@ func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsage.ProtoReflect.Descriptor instead.
 func (*VolumeUsage) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *VolumeUsage) GetVolume() uint64 {
@@ -7762,7 +7844,7 @@ type ChunkserverHeartbeatReply struct {
 
 func (x *ChunkserverHeartbeatReply) Reset() {
 	*x = ChunkserverHeartbeatReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7774,7 +7856,7 @@ func (x *ChunkserverHeartbeatReply) String() string {
 func (*ChunkserverHeartbeatReply) ProtoMessage() {}
 
 func (x *ChunkserverHeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7787,7 +7869,7 @@ func (x *ChunkserverHeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverHeartbeatReply.ProtoReflect.Descriptor instead.
 func (*ChunkserverHeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ChunkserverHeartbeatReply) GetElectionRevision() int64 {
@@ -7926,7 +8008,7 @@ type ChunkserverAddress struct {
 
 func (x *ChunkserverAddress) Reset() {
 	*x = ChunkserverAddress{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +8020,7 @@ func (x *ChunkserverAddress) String() string {
 func (*ChunkserverAddress) ProtoMessage() {}
 
 func (x *ChunkserverAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8033,7 @@ func (x *ChunkserverAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverAddress.ProtoReflect.Descriptor instead.
 func (*ChunkserverAddress) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{81}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ChunkserverAddress) GetId() uint64 {
@@ -7990,7 +8072,7 @@ type Order struct {
 
 func (x *Order) Reset() {
 	*x = Order{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8002,7 +8084,7 @@ func (x *Order) String() string {
 func (*Order) ProtoMessage() {}
 
 func (x *Order) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8015,7 +8097,7 @@ func (x *Order) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Order.ProtoReflect.Descriptor instead.
 func (*Order) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{82}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Order) GetCopyset() uint64 {
@@ -8169,7 +8251,7 @@ type TakeOver struct {
 
 func (x *TakeOver) Reset() {
 	*x = TakeOver{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8181,7 +8263,7 @@ func (x *TakeOver) String() string {
 func (*TakeOver) ProtoMessage() {}
 
 func (x *TakeOver) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8194,7 +8276,7 @@ func (x *TakeOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOver.ProtoReflect.Descriptor instead.
 func (*TakeOver) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{83}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *TakeOver) GetNumber() uint64 {
@@ -8223,7 +8305,7 @@ type ConfirmMembers struct {
 
 func (x *ConfirmMembers) Reset() {
 	*x = ConfirmMembers{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8235,7 +8317,7 @@ func (x *ConfirmMembers) String() string {
 func (*ConfirmMembers) ProtoMessage() {}
 
 func (x *ConfirmMembers) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8248,7 +8330,7 @@ func (x *ConfirmMembers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmMembers.ProtoReflect.Descriptor instead.
 func (*ConfirmMembers) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{84}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ConfirmMembers) GetConfVersion() uint64 {
@@ -8284,7 +8366,7 @@ type SalvageCopyset struct {
 
 func (x *SalvageCopyset) Reset() {
 	*x = SalvageCopyset{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8296,7 +8378,7 @@ func (x *SalvageCopyset) String() string {
 func (*SalvageCopyset) ProtoMessage() {}
 
 func (x *SalvageCopyset) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8309,7 +8391,7 @@ func (x *SalvageCopyset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SalvageCopyset.ProtoReflect.Descriptor instead.
 func (*SalvageCopyset) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SalvageCopyset) GetNumber() uint64 {
@@ -8359,7 +8441,7 @@ type CreatePeer struct {
 
 func (x *CreatePeer) Reset() {
 	*x = CreatePeer{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8371,7 +8453,7 @@ func (x *CreatePeer) String() string {
 func (*CreatePeer) ProtoMessage() {}
 
 func (x *CreatePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8384,7 +8466,7 @@ func (x *CreatePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePeer.ProtoReflect.Descriptor instead.
 func (*CreatePeer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{86}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CreatePeer) GetPeer() uint64 {
@@ -8420,7 +8502,7 @@ type ChangeMembers struct {
 
 func (x *ChangeMembers) Reset() {
 	*x = ChangeMembers{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8432,7 +8514,7 @@ func (x *ChangeMembers) String() string {
 func (*ChangeMembers) ProtoMessage() {}
 
 func (x *ChangeMembers) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8445,7 +8527,7 @@ func (x *ChangeMembers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembers.ProtoReflect.Descriptor instead.
 func (*ChangeMembers) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{87}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ChangeMembers) GetReplaces() uint64 {
@@ -8473,7 +8555,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8485,7 +8567,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8498,7 +8580,7 @@ func (x *MemberChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberChange.ProtoReflect.Descriptor instead.
 func (*MemberChange) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *MemberChange) GetPeer() uint64 {
@@ -8537,7 +8619,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8549,7 +8631,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8562,7 +8644,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *RemoveReplica) GetPeer() uint64 {
@@ -8595,7 +8677,7 @@ type TransferLeader struct {
 
 func (x *TransferLeader) Reset() {
 	*x = TransferLeader{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8607,7 +8689,7 @@ func (x *TransferLeader) String() string {
 func (*TransferLeader) ProtoMessage() {}
 
 func (x *TransferLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8620,7 +8702,7 @@ func (x *TransferLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeader.ProtoReflect.Descriptor instead.
 func (*TransferLeader) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{90}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *TransferLeader) GetPeer() uint64 {
@@ -8643,7 +8725,7 @@ type DistrustReplica struct {
 
 func (x *DistrustReplica) Reset() {
 	*x = DistrustReplica{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8655,7 +8737,7 @@ func (x *DistrustReplica) String() string {
 func (*DistrustReplica) ProtoMessage() {}
 
 func (x *DistrustReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8668,7 +8750,7 @@ func (x *DistrustReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DistrustReplica.ProtoReflect.Descriptor instead.
 func (*DistrustReplica) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{91}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *DistrustReplica) GetPeer() uint64 {
@@ -8702,7 +8784,7 @@ type RegisterGatewayRequest struct {
 
 func (x *RegisterGatewayRequest) Reset() {
 	*x = RegisterGatewayRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8714,7 +8796,7 @@ func (x *RegisterGatewayRequest) String() string {
 func (*RegisterGatewayRequest) ProtoMessage() {}
 
 func (x *RegisterGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8727,7 +8809,7 @@ func (x *RegisterGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterGatewayRequest.ProtoReflect.Descriptor instead.
 func (*RegisterGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RegisterGatewayRequest) GetName() string {
@@ -8784,7 +8866,7 @@ type RegisterGatewayReply struct {
 
 func (x *RegisterGatewayReply) Reset() {
 	*x = RegisterGatewayReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8796,7 +8878,7 @@ func (x *RegisterGatewayReply) String() string {
 func (*RegisterGatewayReply) ProtoMessage() {}
 
 func (x *RegisterGatewayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8809,7 +8891,7 @@ func (x *RegisterGatewayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterGatewayReply.ProtoReflect.Descriptor instead.
 func (*RegisterGatewayReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RegisterGatewayReply) GetId() uint64 {
@@ -8879,7 +8961,7 @@ type GatewayHeartbeatRequest struct {
 
 func (x *GatewayHeartbeatRequest) Reset() {
 	*x = GatewayHeartbeatRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8891,7 +8973,7 @@ func (x *GatewayHeartbeatRequest) String() string {
 func (*GatewayHeartbeatRequest) ProtoMessage() {}
 
 func (x *GatewayHeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8904,7 +8986,7 @@ func (x *GatewayHeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *GatewayHeartbeatRequest) GetId() uint64 {
@@ -9052,7 +9134,7 @@ type Waits struct {
 
 func (x *Waits) Reset() {
 	*x = Waits{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9064,7 +9146,7 @@ func (x *Waits) String() string {
 func (*Waits) ProtoMessage() {}
 
 func (x *Waits) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9077,7 +9159,7 @@ func (x *Waits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waits.ProtoReflect.Descriptor instead.
 func (*Waits) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Waits) GetCommands() []*WaitingCommand {
@@ -9107,7 +9189,7 @@ type WaitingCommand struct {
 
 func (x *WaitingCommand) Reset() {
 	*x = WaitingCommand{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9119,7 +9201,7 @@ func (x *WaitingCommand) String() string {
 func (*WaitingCommand) ProtoMessage() {}
 
 func (x *WaitingCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9132,7 +9214,7 @@ func (x *WaitingCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingCommand.ProtoReflect.Descriptor instead.
 func (*WaitingCommand) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *WaitingCommand) GetVolume() uint64 {
@@ -9189,7 +9271,7 @@ type NameConflict struct {
 
 func (x *NameConflict) Reset() {
 	*x = NameConflict{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9201,7 +9283,7 @@ func (x *NameConflict) String() string {
 func (*NameConflict) ProtoMessage() {}
 
 func (x *NameConflict) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9214,7 +9296,7 @@ func (x *NameConflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameConflict.ProtoReflect.Descriptor instead.
 func (*NameConflict) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *NameConflict) GetInitiator() string {
@@ -9241,7 +9323,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9253,7 +9335,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9266,7 +9348,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Refused) GetVolume() uint64 {
@@ -9297,7 +9379,7 @@ type GatewayHeartbeatReply struct {
 
 func (x *GatewayHeartbeatReply) Reset() {
 	*x = GatewayHeartbeatReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9309,7 +9391,7 @@ func (x *GatewayHeartbeatReply) String() string {
 func (*GatewayHeartbeatReply) ProtoMessage() {}
 
 func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9322,7 +9404,7 @@ func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatReply.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *GatewayHeartbeatReply) GetIntervalMs() uint32 {
@@ -9368,7 +9450,7 @@ type VolumeSpace struct {
 
 func (x *VolumeSpace) Reset() {
 	*x = VolumeSpace{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9380,7 +9462,7 @@ func (x *VolumeSpace) String() string {
 func (*VolumeSpace) ProtoMessage() {}
 
 func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9393,7 +9475,7 @@ func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSpace.ProtoReflect.Descriptor instead.
 func (*VolumeSpace) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *VolumeSpace) GetVolume() uint64 {
@@ -9442,7 +9524,7 @@ type ReportSessionsRequest struct {
 
 func (x *ReportSessionsRequest) Reset() {
 	*x = ReportSessionsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9454,7 +9536,7 @@ func (x *ReportSessionsRequest) String() string {
 func (*ReportSessionsRequest) ProtoMessage() {}
 
 func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9467,7 +9549,7 @@ func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSessionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ReportSessionsRequest) GetGateway() uint64 {
@@ -9513,7 +9595,7 @@ type ReportSessionsReply struct {
 
 func (x *ReportSessionsReply) Reset() {
 	*x = ReportSessionsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9525,7 +9607,7 @@ func (x *ReportSessionsReply) String() string {
 func (*ReportSessionsReply) ProtoMessage() {}
 
 func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9538,7 +9620,7 @@ func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsReply.ProtoReflect.Descriptor instead.
 func (*ReportSessionsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
 }
 
 type WatchExportsRequest struct {
@@ -9554,7 +9636,7 @@ type WatchExportsRequest struct {
 
 func (x *WatchExportsRequest) Reset() {
 	*x = WatchExportsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9566,7 +9648,7 @@ func (x *WatchExportsRequest) String() string {
 func (*WatchExportsRequest) ProtoMessage() {}
 
 func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9579,7 +9661,7 @@ func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchExportsRequest.ProtoReflect.Descriptor instead.
 func (*WatchExportsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *WatchExportsRequest) GetGateway() uint64 {
@@ -9632,7 +9714,7 @@ type Exports struct {
 
 func (x *Exports) Reset() {
 	*x = Exports{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9644,7 +9726,7 @@ func (x *Exports) String() string {
 func (*Exports) ProtoMessage() {}
 
 func (x *Exports) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9657,7 +9739,7 @@ func (x *Exports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exports.ProtoReflect.Descriptor instead.
 func (*Exports) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Exports) GetRevision() int64 {
@@ -9768,7 +9850,7 @@ type HostPaths struct {
 
 func (x *HostPaths) Reset() {
 	*x = HostPaths{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9780,7 +9862,7 @@ func (x *HostPaths) String() string {
 func (*HostPaths) ProtoMessage() {}
 
 func (x *HostPaths) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9793,7 +9875,7 @@ func (x *HostPaths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostPaths.ProtoReflect.Descriptor instead.
 func (*HostPaths) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{105}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *HostPaths) GetTarget() string {
@@ -9840,7 +9922,7 @@ type ExportsGone struct {
 
 func (x *ExportsGone) Reset() {
 	*x = ExportsGone{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9852,7 +9934,7 @@ func (x *ExportsGone) String() string {
 func (*ExportsGone) ProtoMessage() {}
 
 func (x *ExportsGone) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9865,7 +9947,7 @@ func (x *ExportsGone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportsGone.ProtoReflect.Descriptor instead.
 func (*ExportsGone) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{106}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ExportsGone) GetTargets() []string {
@@ -9935,7 +10017,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9947,7 +10029,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9960,7 +10042,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{107}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *AttachRequest) GetGateway() uint64 {
@@ -10016,7 +10098,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10028,7 +10110,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10041,7 +10123,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{108}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *AttachReply) GetInitiatorId() uint64 {
@@ -10078,7 +10160,7 @@ type NumberRequest struct {
 
 func (x *NumberRequest) Reset() {
 	*x = NumberRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10090,7 +10172,7 @@ func (x *NumberRequest) String() string {
 func (*NumberRequest) ProtoMessage() {}
 
 func (x *NumberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10103,7 +10185,7 @@ func (x *NumberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberRequest.ProtoReflect.Descriptor instead.
 func (*NumberRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{109}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *NumberRequest) GetGateway() uint64 {
@@ -10145,7 +10227,7 @@ type NumberReply struct {
 
 func (x *NumberReply) Reset() {
 	*x = NumberReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10157,7 +10239,7 @@ func (x *NumberReply) String() string {
 func (*NumberReply) ProtoMessage() {}
 
 func (x *NumberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10170,7 +10252,7 @@ func (x *NumberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberReply.ProtoReflect.Descriptor instead.
 func (*NumberReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{110}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *NumberReply) GetInitiatorId() uint64 {
@@ -10209,7 +10291,7 @@ type BackupFile struct {
 
 func (x *BackupFile) Reset() {
 	*x = BackupFile{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10221,7 +10303,7 @@ func (x *BackupFile) String() string {
 func (*BackupFile) ProtoMessage() {}
 
 func (x *BackupFile) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10234,7 +10316,7 @@ func (x *BackupFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupFile.ProtoReflect.Descriptor instead.
 func (*BackupFile) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{111}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *BackupFile) GetClusterId() string {
@@ -10301,7 +10383,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10313,7 +10395,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10326,7 +10408,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{112}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{113}
 }
 
 type BackupReply struct {
@@ -10340,7 +10422,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[113]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10352,7 +10434,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[113]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10365,7 +10447,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{113}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -10394,7 +10476,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[114]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10406,7 +10488,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[114]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10419,7 +10501,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{114}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RestoreRequest) GetData() []byte {
@@ -10447,7 +10529,7 @@ type RestoreReply struct {
 
 func (x *RestoreReply) Reset() {
 	*x = RestoreReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[115]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10459,7 +10541,7 @@ func (x *RestoreReply) String() string {
 func (*RestoreReply) ProtoMessage() {}
 
 func (x *RestoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[115]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10472,7 +10554,7 @@ func (x *RestoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreReply.ProtoReflect.Descriptor instead.
 func (*RestoreReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{115}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *RestoreReply) GetFile() *BackupFile {
@@ -10499,7 +10581,7 @@ type FetchRecordsRequest struct {
 
 func (x *FetchRecordsRequest) Reset() {
 	*x = FetchRecordsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[116]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10511,7 +10593,7 @@ func (x *FetchRecordsRequest) String() string {
 func (*FetchRecordsRequest) ProtoMessage() {}
 
 func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[116]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10524,7 +10606,7 @@ func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsRequest.ProtoReflect.Descriptor instead.
 func (*FetchRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{116}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *FetchRecordsRequest) GetContent() []byte {
@@ -10545,7 +10627,7 @@ type FetchRecordsReply struct {
 
 func (x *FetchRecordsReply) Reset() {
 	*x = FetchRecordsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[117]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10557,7 +10639,7 @@ func (x *FetchRecordsReply) String() string {
 func (*FetchRecordsReply) ProtoMessage() {}
 
 func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[117]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10570,7 +10652,7 @@ func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsReply.ProtoReflect.Descriptor instead.
 func (*FetchRecordsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{117}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *FetchRecordsReply) GetFile() *BackupFile {
@@ -10591,7 +10673,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x1capi/meta/v1/disk_admin.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a api/meta/v1/reserved_space.proto\x1a\x1capi/meta/v1/revocation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\xd7\x01\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x1capi/meta/v1/disk_admin.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/fill.proto\x1a\x1bapi/meta/v1/fill_work.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/identity.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a api/meta/v1/reserved_space.proto\x1a\x1capi/meta/v1/revocation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\xd7\x01\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\x125\n" +
@@ -10601,7 +10683,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rmetadata_copy\x18\x8d\x06 \x01(\tR\fmetadataCopy\"2\n" +
 	"\x06Advice\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\x8c\x0f\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xf2\x0f\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -10656,7 +10738,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"product_id\x18\xa0\x06 \x01(\tR\tproductId\x12\x1b\n" +
 	"\breserved\x18\xaa\x06 \x01(\bR\breserved\x12&\n" +
-	"\x0ereserved_ended\x18\xab\x06 \x01(\bR\rreservedEnded\x1a9\n" +
+	"\x0ereserved_ended\x18\xab\x06 \x01(\bR\rreservedEnded\x12)\n" +
+	"\x04fill\x18\x86\a \x01(\v2\x14.ashlar.meta.v1.FillR\x04fill\x129\n" +
+	"\bidentity\x18\x87\a \x01(\v2\x1c.ashlar.meta.v1.DiskIdentityR\bidentity\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +
@@ -10696,7 +10780,11 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	" \x01(\bR\adeleted\x12\x1b\n" +
 	"\bselector\x18\xd4\x02 \x01(\tR\bselector\x12\x15\n" +
 	"\x05limit\x18\xb8\x03 \x01(\rR\x05limit\x12\x15\n" +
-	"\x05after\x18\xb9\x03 \x01(\tR\x05after\"\x94\x01\n" +
+	"\x05after\x18\xb9\x03 \x01(\tR\x05after\"\x98\x01\n" +
+	"\x0eChangedVolumes\x120\n" +
+	"\avolumes\x18\x01 \x03(\v2\x16.ashlar.meta.v1.VolumeR\avolumes\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x128\n" +
+	"\bsettings\x18\x03 \x03(\v2\x1c.ashlar.meta.v1.RecoveryStepR\bsettings\"\x94\x01\n" +
 	"\x10ListVolumesReply\x120\n" +
 	"\avolumes\x18\x01 \x03(\v2\x16.ashlar.meta.v1.VolumeR\avolumes\x12\"\n" +
 	"\rtrash_keep_ms\x18\x02 \x01(\x04R\vtrashKeepMs\x12\x13\n" +
@@ -11514,7 +11602,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\x8dJ\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\xd0N\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -11542,7 +11630,14 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rFlattenVolume\x12$.ashlar.meta.v1.FlattenVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12P\n" +
 	"\n" +
 	"MoveVolume\x12!.ashlar.meta.v1.MoveVolumeRequest\x1a\x1f.ashlar.meta.v1.MoveVolumeReply\x12O\n" +
-	"\x0eRollbackVolume\x12%.ashlar.meta.v1.RollbackVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12J\n" +
+	"\x0eRollbackVolume\x12%.ashlar.meta.v1.RollbackVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
+	"\fCloneVolumes\x12#.ashlar.meta.v1.CloneVolumesRequest\x1a\x1e.ashlar.meta.v1.ChangedVolumes\x12Y\n" +
+	"\x0fRollbackVolumes\x12&.ashlar.meta.v1.RollbackVolumesRequest\x1a\x1e.ashlar.meta.v1.ChangedVolumes\x12J\n" +
+	"\bScanLuns\x12\x1f.ashlar.meta.v1.ScanLunsRequest\x1a\x1d.ashlar.meta.v1.ScanLunsReply\x12W\n" +
+	"\x0eCreateFromLuns\x12%.ashlar.meta.v1.CreateFromLunsRequest\x1a\x1e.ashlar.meta.v1.ChangedVolumes\x12P\n" +
+	"\vReleaseLuns\x12\".ashlar.meta.v1.ReleaseLunsRequest\x1a\x1d.ashlar.meta.v1.ScanLunsReply\x12G\n" +
+	"\n" +
+	"ChangeFill\x12!.ashlar.meta.v1.ChangeFillRequest\x1a\x16.ashlar.meta.v1.Volume\x12J\n" +
 	"\vBeginImport\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vWriteImport\x12\".ashlar.meta.v1.WriteImportRequest\x1a .ashlar.meta.v1.WriteImportReply\x12K\n" +
 	"\fFinishImport\x12#.ashlar.meta.v1.FinishImportRequest\x1a\x16.ashlar.meta.v1.Volume\x12V\n" +
@@ -11564,7 +11659,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x13ListOrphanedBackups\x12*.ashlar.meta.v1.ListOrphanedBackupsRequest\x1a(.ashlar.meta.v1.ListOrphanedBackupsReply\x12Z\n" +
 	"\x15DeleteOrphanedBackups\x12,.ashlar.meta.v1.DeleteOrphanedBackupsRequest\x1a\x13.ashlar.meta.v1.Job\x12N\n" +
 	"\x0fPruneRepository\x12&.ashlar.meta.v1.PruneRepositoryRequest\x1a\x13.ashlar.meta.v1.Job\x12J\n" +
-	"\rRestoreBackup\x12$.ashlar.meta.v1.RestoreBackupRequest\x1a\x13.ashlar.meta.v1.Job\x12N\n" +
+	"\rRestoreBackup\x12$.ashlar.meta.v1.RestoreBackupRequest\x1a\x13.ashlar.meta.v1.Job\x12Q\n" +
+	"\vRestoreLive\x12\".ashlar.meta.v1.RestoreLiveRequest\x1a\x1e.ashlar.meta.v1.ChangedVolumes\x12N\n" +
 	"\rCreateStandby\x12$.ashlar.meta.v1.CreateStandbyRequest\x1a\x17.ashlar.meta.v1.Standby\x12V\n" +
 	"\fListStandbys\x12#.ashlar.meta.v1.ListStandbysRequest\x1a!.ashlar.meta.v1.ListStandbysReply\x12S\n" +
 	"\vTestStandby\x12\".ashlar.meta.v1.TestStandbyRequest\x1a .ashlar.meta.v1.TestStandbyReply\x12\\\n" +
@@ -11640,7 +11736,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rCancelUpgrade\x12$.ashlar.meta.v1.CancelUpgradeRequest\x1a\x1f.ashlar.meta.v1.UpgradeProgress\x12V\n" +
 	"\fCollectFiles\x12#.ashlar.meta.v1.CollectFilesRequest\x1a!.ashlar.meta.v1.CollectFilesReply\x12F\n" +
 	"\x06Backup\x12\x1d.ashlar.meta.v1.BackupRequest\x1a\x1b.ashlar.meta.v1.BackupReply0\x01\x12K\n" +
-	"\aRestore\x12\x1e.ashlar.meta.v1.RestoreRequest\x1a\x1c.ashlar.meta.v1.RestoreReply(\x010\x012\x80\x0e\n" +
+	"\aRestore\x12\x1e.ashlar.meta.v1.RestoreRequest\x1a\x1c.ashlar.meta.v1.RestoreReply(\x010\x012\xd5\x0e\n" +
 	"\x04Node\x12k\n" +
 	"\x13RegisterChunkserver\x12*.ashlar.meta.v1.RegisterChunkserverRequest\x1a(.ashlar.meta.v1.RegisterChunkserverReply\x12n\n" +
 	"\x14ChunkserverHeartbeat\x12+.ashlar.meta.v1.ChunkserverHeartbeatRequest\x1a).ashlar.meta.v1.ChunkserverHeartbeatReply\x12_\n" +
@@ -11658,7 +11754,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"AwaitReset\x12!.ashlar.meta.v1.AwaitResetRequest\x1a\x1f.ashlar.meta.v1.AwaitResetReply\x12V\n" +
 	"\fResetAwaited\x12#.ashlar.meta.v1.ResetAwaitedRequest\x1a!.ashlar.meta.v1.ResetAwaitedReply\x12X\n" +
 	"\fFetchRecords\x12#.ashlar.meta.v1.FetchRecordsRequest\x1a!.ashlar.meta.v1.FetchRecordsReply0\x01\x12V\n" +
-	"\fReportWorker\x12#.ashlar.meta.v1.ReportWorkerRequest\x1a!.ashlar.meta.v1.ReportWorkerReply\x12M\n" +
+	"\fReportWorker\x12#.ashlar.meta.v1.ReportWorkerRequest\x1a!.ashlar.meta.v1.ReportWorkerReply\x12S\n" +
+	"\vReportFills\x12\".ashlar.meta.v1.ReportFillsRequest\x1a .ashlar.meta.v1.ReportFillsReply\x12M\n" +
 	"\tClaimWork\x12 .ashlar.meta.v1.ClaimWorkRequest\x1a\x1e.ashlar.meta.v1.ClaimWorkReply\x12S\n" +
 	"\vFinishClaim\x12\".ashlar.meta.v1.FinishClaimRequest\x1a .ashlar.meta.v1.FinishClaimReply\x12P\n" +
 	"\n" +
@@ -11678,7 +11775,7 @@ func file_api_meta_v1_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
+var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 122)
 var file_api_meta_v1_meta_proto_goTypes = []any{
 	(VolumeState)(0),                      // 0: ashlar.meta.v1.VolumeState
 	(ChunkserverState)(0),                 // 1: ashlar.meta.v1.ChunkserverState
@@ -11691,689 +11788,723 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Attachment)(nil),                    // 8: ashlar.meta.v1.Attachment
 	(*CreateVolumeRequest)(nil),           // 9: ashlar.meta.v1.CreateVolumeRequest
 	(*ListVolumesRequest)(nil),            // 10: ashlar.meta.v1.ListVolumesRequest
-	(*ListVolumesReply)(nil),              // 11: ashlar.meta.v1.ListVolumesReply
-	(*ShowVolumeRequest)(nil),             // 12: ashlar.meta.v1.ShowVolumeRequest
-	(*ResizeVolumeRequest)(nil),           // 13: ashlar.meta.v1.ResizeVolumeRequest
-	(*AcceptVolumeRequest)(nil),           // 14: ashlar.meta.v1.AcceptVolumeRequest
-	(*RenameVolumeRequest)(nil),           // 15: ashlar.meta.v1.RenameVolumeRequest
-	(*DeleteVolumeRequest)(nil),           // 16: ashlar.meta.v1.DeleteVolumeRequest
-	(*DeleteVolumeReply)(nil),             // 17: ashlar.meta.v1.DeleteVolumeReply
-	(*UndeleteVolumeRequest)(nil),         // 18: ashlar.meta.v1.UndeleteVolumeRequest
-	(*Target)(nil),                        // 19: ashlar.meta.v1.Target
-	(*Redirect)(nil),                      // 20: ashlar.meta.v1.Redirect
-	(*LUN)(nil),                           // 21: ashlar.meta.v1.LUN
-	(*Initiator)(nil),                     // 22: ashlar.meta.v1.Initiator
-	(*CreateTargetRequest)(nil),           // 23: ashlar.meta.v1.CreateTargetRequest
-	(*ListTargetsRequest)(nil),            // 24: ashlar.meta.v1.ListTargetsRequest
-	(*ListTargetsReply)(nil),              // 25: ashlar.meta.v1.ListTargetsReply
-	(*ShowTargetRequest)(nil),             // 26: ashlar.meta.v1.ShowTargetRequest
-	(*DeleteTargetRequest)(nil),           // 27: ashlar.meta.v1.DeleteTargetRequest
-	(*DeleteTargetReply)(nil),             // 28: ashlar.meta.v1.DeleteTargetReply
-	(*MapLUNRequest)(nil),                 // 29: ashlar.meta.v1.MapLUNRequest
-	(*MapVolumesRequest)(nil),             // 30: ashlar.meta.v1.MapVolumesRequest
-	(*UnmapLUNRequest)(nil),               // 31: ashlar.meta.v1.UnmapLUNRequest
-	(*AllowInitiatorRequest)(nil),         // 32: ashlar.meta.v1.AllowInitiatorRequest
-	(*AllowHostsRequest)(nil),             // 33: ashlar.meta.v1.AllowHostsRequest
-	(*Host)(nil),                          // 34: ashlar.meta.v1.Host
-	(*ShowHostSecretsRequest)(nil),        // 35: ashlar.meta.v1.ShowHostSecretsRequest
-	(*ShowHostSecretsReply)(nil),          // 36: ashlar.meta.v1.ShowHostSecretsReply
-	(*DenyInitiatorRequest)(nil),          // 37: ashlar.meta.v1.DenyInitiatorRequest
-	(*RedirectTargetRequest)(nil),         // 38: ashlar.meta.v1.RedirectTargetRequest
-	(*Chunkserver)(nil),                   // 39: ashlar.meta.v1.Chunkserver
-	(*DiskHealth)(nil),                    // 40: ashlar.meta.v1.DiskHealth
-	(*DiskSpace)(nil),                     // 41: ashlar.meta.v1.DiskSpace
-	(*Peer)(nil),                          // 42: ashlar.meta.v1.Peer
-	(*Copyset)(nil),                       // 43: ashlar.meta.v1.Copyset
-	(*TwoCopies)(nil),                     // 44: ashlar.meta.v1.TwoCopies
-	(*Comparison)(nil),                    // 45: ashlar.meta.v1.Comparison
-	(*Operation)(nil),                     // 46: ashlar.meta.v1.Operation
-	(*ListChunkserversRequest)(nil),       // 47: ashlar.meta.v1.ListChunkserversRequest
-	(*ListChunkserversReply)(nil),         // 48: ashlar.meta.v1.ListChunkserversReply
-	(*ShowChunkserverRequest)(nil),        // 49: ashlar.meta.v1.ShowChunkserverRequest
-	(*ShowChunkserverReply)(nil),          // 50: ashlar.meta.v1.ShowChunkserverReply
-	(*DamagedRange)(nil),                  // 51: ashlar.meta.v1.DamagedRange
-	(*DrainChunkserverRequest)(nil),       // 52: ashlar.meta.v1.DrainChunkserverRequest
-	(*RemoveChunkserverRequest)(nil),      // 53: ashlar.meta.v1.RemoveChunkserverRequest
-	(*RemoveChunkserverReply)(nil),        // 54: ashlar.meta.v1.RemoveChunkserverReply
-	(*ListGatewaysRequest)(nil),           // 55: ashlar.meta.v1.ListGatewaysRequest
-	(*ListGatewaysReply)(nil),             // 56: ashlar.meta.v1.ListGatewaysReply
-	(*RemoveGatewayRequest)(nil),          // 57: ashlar.meta.v1.RemoveGatewayRequest
-	(*RemoveGatewayReply)(nil),            // 58: ashlar.meta.v1.RemoveGatewayReply
-	(*ShowAwaitedRequest)(nil),            // 59: ashlar.meta.v1.ShowAwaitedRequest
-	(*ShowAwaitedReply)(nil),              // 60: ashlar.meta.v1.ShowAwaitedReply
-	(*ListCopysetsRequest)(nil),           // 61: ashlar.meta.v1.ListCopysetsRequest
-	(*ListCopysetsReply)(nil),             // 62: ashlar.meta.v1.ListCopysetsReply
-	(*ShowCopysetRequest)(nil),            // 63: ashlar.meta.v1.ShowCopysetRequest
-	(*ReplacePeerRequest)(nil),            // 64: ashlar.meta.v1.ReplacePeerRequest
-	(*ListSessionsRequest)(nil),           // 65: ashlar.meta.v1.ListSessionsRequest
-	(*ListSessionsReply)(nil),             // 66: ashlar.meta.v1.ListSessionsReply
-	(*Session)(nil),                       // 67: ashlar.meta.v1.Session
-	(*Connection)(nil),                    // 68: ashlar.meta.v1.Connection
-	(*ClusterStatusRequest)(nil),          // 69: ashlar.meta.v1.ClusterStatusRequest
-	(*ClusterStatusReply)(nil),            // 70: ashlar.meta.v1.ClusterStatusReply
-	(*EtcdMember)(nil),                    // 71: ashlar.meta.v1.EtcdMember
-	(*Metaserver)(nil),                    // 72: ashlar.meta.v1.Metaserver
-	(*Gateway)(nil),                       // 73: ashlar.meta.v1.Gateway
-	(*UpgradeStatusRequest)(nil),          // 74: ashlar.meta.v1.UpgradeStatusRequest
-	(*FinishUpgradeRequest)(nil),          // 75: ashlar.meta.v1.FinishUpgradeRequest
-	(*UpgradeStatusReply)(nil),            // 76: ashlar.meta.v1.UpgradeStatusReply
-	(*UpgradeDaemon)(nil),                 // 77: ashlar.meta.v1.UpgradeDaemon
-	(*RegisterChunkserverRequest)(nil),    // 78: ashlar.meta.v1.RegisterChunkserverRequest
-	(*RegisterChunkserverReply)(nil),      // 79: ashlar.meta.v1.RegisterChunkserverReply
-	(*ChunkserverHeartbeatRequest)(nil),   // 80: ashlar.meta.v1.ChunkserverHeartbeatRequest
-	(*CopysetReport)(nil),                 // 81: ashlar.meta.v1.CopysetReport
-	(*ReplicaDigest)(nil),                 // 82: ashlar.meta.v1.ReplicaDigest
-	(*VolumeUsage)(nil),                   // 83: ashlar.meta.v1.VolumeUsage
-	(*ChunkserverHeartbeatReply)(nil),     // 84: ashlar.meta.v1.ChunkserverHeartbeatReply
-	(*ChunkserverAddress)(nil),            // 85: ashlar.meta.v1.ChunkserverAddress
-	(*Order)(nil),                         // 86: ashlar.meta.v1.Order
-	(*TakeOver)(nil),                      // 87: ashlar.meta.v1.TakeOver
-	(*ConfirmMembers)(nil),                // 88: ashlar.meta.v1.ConfirmMembers
-	(*SalvageCopyset)(nil),                // 89: ashlar.meta.v1.SalvageCopyset
-	(*CreatePeer)(nil),                    // 90: ashlar.meta.v1.CreatePeer
-	(*ChangeMembers)(nil),                 // 91: ashlar.meta.v1.ChangeMembers
-	(*MemberChange)(nil),                  // 92: ashlar.meta.v1.MemberChange
-	(*RemoveReplica)(nil),                 // 93: ashlar.meta.v1.RemoveReplica
-	(*TransferLeader)(nil),                // 94: ashlar.meta.v1.TransferLeader
-	(*DistrustReplica)(nil),               // 95: ashlar.meta.v1.DistrustReplica
-	(*RegisterGatewayRequest)(nil),        // 96: ashlar.meta.v1.RegisterGatewayRequest
-	(*RegisterGatewayReply)(nil),          // 97: ashlar.meta.v1.RegisterGatewayReply
-	(*GatewayHeartbeatRequest)(nil),       // 98: ashlar.meta.v1.GatewayHeartbeatRequest
-	(*Waits)(nil),                         // 99: ashlar.meta.v1.Waits
-	(*WaitingCommand)(nil),                // 100: ashlar.meta.v1.WaitingCommand
-	(*NameConflict)(nil),                  // 101: ashlar.meta.v1.NameConflict
-	(*Refused)(nil),                       // 102: ashlar.meta.v1.Refused
-	(*GatewayHeartbeatReply)(nil),         // 103: ashlar.meta.v1.GatewayHeartbeatReply
-	(*VolumeSpace)(nil),                   // 104: ashlar.meta.v1.VolumeSpace
-	(*ReportSessionsRequest)(nil),         // 105: ashlar.meta.v1.ReportSessionsRequest
-	(*ReportSessionsReply)(nil),           // 106: ashlar.meta.v1.ReportSessionsReply
-	(*WatchExportsRequest)(nil),           // 107: ashlar.meta.v1.WatchExportsRequest
-	(*Exports)(nil),                       // 108: ashlar.meta.v1.Exports
-	(*HostPaths)(nil),                     // 109: ashlar.meta.v1.HostPaths
-	(*ExportsGone)(nil),                   // 110: ashlar.meta.v1.ExportsGone
-	(*AttachRequest)(nil),                 // 111: ashlar.meta.v1.AttachRequest
-	(*AttachReply)(nil),                   // 112: ashlar.meta.v1.AttachReply
-	(*NumberRequest)(nil),                 // 113: ashlar.meta.v1.NumberRequest
-	(*NumberReply)(nil),                   // 114: ashlar.meta.v1.NumberReply
-	(*BackupFile)(nil),                    // 115: ashlar.meta.v1.BackupFile
-	(*BackupRequest)(nil),                 // 116: ashlar.meta.v1.BackupRequest
-	(*BackupReply)(nil),                   // 117: ashlar.meta.v1.BackupReply
-	(*RestoreRequest)(nil),                // 118: ashlar.meta.v1.RestoreRequest
-	(*RestoreReply)(nil),                  // 119: ashlar.meta.v1.RestoreReply
-	(*FetchRecordsRequest)(nil),           // 120: ashlar.meta.v1.FetchRecordsRequest
-	(*FetchRecordsReply)(nil),             // 121: ashlar.meta.v1.FetchRecordsReply
-	nil,                                   // 122: ashlar.meta.v1.Volume.LabelsEntry
-	nil,                                   // 123: ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
-	nil,                                   // 124: ashlar.meta.v1.Session.KeysEntry
-	(*Incident)(nil),                      // 125: ashlar.meta.v1.Incident
-	(*Sanitize)(nil),                      // 126: ashlar.meta.v1.Sanitize
-	(*Base)(nil),                          // 127: ashlar.meta.v1.Base
-	(*Work)(nil),                          // 128: ashlar.meta.v1.Work
-	(*LostBlocks)(nil),                    // 129: ashlar.meta.v1.LostBlocks
-	(*VolumeLimit)(nil),                   // 130: ashlar.meta.v1.VolumeLimit
-	(*BackupStatus)(nil),                  // 131: ashlar.meta.v1.BackupStatus
-	(*Binding)(nil),                       // 132: ashlar.meta.v1.Binding
-	(*BackupGap)(nil),                     // 133: ashlar.meta.v1.BackupGap
-	(*ReservationStatus)(nil),             // 134: ashlar.meta.v1.ReservationStatus
-	(*VolumeMove)(nil),                    // 135: ashlar.meta.v1.VolumeMove
-	(*BindingCredentials)(nil),            // 136: ashlar.meta.v1.BindingCredentials
-	(*DiskLocation)(nil),                  // 137: ashlar.meta.v1.DiskLocation
-	(*LostPath)(nil),                      // 138: ashlar.meta.v1.LostPath
-	(*RefusedLogin)(nil),                  // 139: ashlar.meta.v1.RefusedLogin
-	(*Alarm)(nil),                         // 140: ashlar.meta.v1.Alarm
-	(*Note)(nil),                          // 141: ashlar.meta.v1.Note
-	(*Task)(nil),                          // 142: ashlar.meta.v1.Task
-	(*UsableSpace)(nil),                   // 143: ashlar.meta.v1.UsableSpace
-	(*Machine)(nil),                       // 144: ashlar.meta.v1.Machine
-	(*Shutdown)(nil),                      // 145: ashlar.meta.v1.Shutdown
-	(*UpgradeProgress)(nil),               // 146: ashlar.meta.v1.UpgradeProgress
-	(*OkToStop)(nil),                      // 147: ashlar.meta.v1.OkToStop
-	(*DownPortal)(nil),                    // 148: ashlar.meta.v1.DownPortal
-	(*Links)(nil),                         // 149: ashlar.meta.v1.Links
-	(*Figures)(nil),                       // 150: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                     // 151: ashlar.meta.v1.Scrubbing
-	(*RevocationsReport)(nil),             // 152: ashlar.meta.v1.RevocationsReport
-	(*ReservedSpaceReport)(nil),           // 153: ashlar.meta.v1.ReservedSpaceReport
-	(*Revocations)(nil),                   // 154: ashlar.meta.v1.Revocations
-	(*ReservedSpaceOrder)(nil),            // 155: ashlar.meta.v1.ReservedSpaceOrder
-	(*Traffic)(nil),                       // 156: ashlar.meta.v1.Traffic
-	(*EndedLogin)(nil),                    // 157: ashlar.meta.v1.EndedLogin
-	(*VolumeReservations)(nil),            // 158: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),            // 159: ashlar.meta.v1.LimitVolumeRequest
-	(*ReserveVolumeRequest)(nil),          // 160: ashlar.meta.v1.ReserveVolumeRequest
-	(*LabelVolumeRequest)(nil),            // 161: ashlar.meta.v1.LabelVolumeRequest
-	(*ShowVolumeReservationRequest)(nil),  // 162: ashlar.meta.v1.ShowVolumeReservationRequest
-	(*ClearVolumeReservationRequest)(nil), // 163: ashlar.meta.v1.ClearVolumeReservationRequest
-	(*CreateSnapshotRequest)(nil),         // 164: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 165: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),           // 166: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 167: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),            // 168: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),          // 169: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),          // 170: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),           // 171: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),            // 172: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),          // 173: ashlar.meta.v1.FlattenVolumeRequest
-	(*MoveVolumeRequest)(nil),             // 174: ashlar.meta.v1.MoveVolumeRequest
-	(*RollbackVolumeRequest)(nil),         // 175: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),            // 176: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),           // 177: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),           // 178: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),          // 179: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),       // 180: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),       // 181: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),       // 182: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),            // 183: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),               // 184: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),                // 185: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),              // 186: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),           // 187: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),            // 188: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),             // 189: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),           // 190: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),           // 191: ashlar.meta.v1.DeleteBackupRequest
-	(*ListOrphanedBackupsRequest)(nil),    // 192: ashlar.meta.v1.ListOrphanedBackupsRequest
-	(*DeleteOrphanedBackupsRequest)(nil),  // 193: ashlar.meta.v1.DeleteOrphanedBackupsRequest
-	(*PruneRepositoryRequest)(nil),        // 194: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),          // 195: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),          // 196: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),           // 197: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),            // 198: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),         // 199: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),          // 200: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),         // 201: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),             // 202: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),           // 203: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),           // 204: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),            // 205: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),              // 206: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),             // 207: ashlar.meta.v1.ListEventsRequest
-	(*ListIncidentsRequest)(nil),          // 208: ashlar.meta.v1.ListIncidentsRequest
-	(*AddChannelRequest)(nil),             // 209: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 210: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 211: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 212: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 213: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 214: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 215: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 216: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 217: ashlar.meta.v1.DeletePoolRequest
-	(*ListDisksRequest)(nil),              // 218: ashlar.meta.v1.ListDisksRequest
-	(*AddDiskRequest)(nil),                // 219: ashlar.meta.v1.AddDiskRequest
-	(*RemoveDiskRequest)(nil),             // 220: ashlar.meta.v1.RemoveDiskRequest
-	(*PlanSalvageRequest)(nil),            // 221: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 222: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 223: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 224: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 225: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 226: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 227: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 228: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 229: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 230: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 231: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 232: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 233: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 234: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 235: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 236: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 237: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 238: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 239: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 240: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 241: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 242: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 243: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 244: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 245: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 246: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 247: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 248: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 249: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 250: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 251: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 252: ashlar.meta.v1.MoveVolumeReply
-	(*WriteImportReply)(nil),              // 253: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 254: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 255: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 256: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 257: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 258: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 259: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 260: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 261: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 262: ashlar.meta.v1.ShowBackupReply
-	(*ListOrphanedBackupsReply)(nil),      // 263: ashlar.meta.v1.ListOrphanedBackupsReply
-	(*Standby)(nil),                       // 264: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 265: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 266: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 267: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 268: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 269: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 270: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 271: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 272: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 273: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 274: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 275: ashlar.meta.v1.ListEventsReply
-	(*ListIncidentsReply)(nil),            // 276: ashlar.meta.v1.ListIncidentsReply
-	(*Channel)(nil),                       // 277: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 278: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 279: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 280: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 281: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 282: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 283: ashlar.meta.v1.DeletePoolReply
-	(*ListDisksReply)(nil),                // 284: ashlar.meta.v1.ListDisksReply
-	(*AddDiskReply)(nil),                  // 285: ashlar.meta.v1.AddDiskReply
-	(*Disk)(nil),                          // 286: ashlar.meta.v1.Disk
-	(*SalvagePlan)(nil),                   // 287: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 288: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 289: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 290: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 291: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 292: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 293: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 294: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 295: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 296: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 297: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 298: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 299: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 300: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 301: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 302: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 303: ashlar.meta.v1.ResolveTransferReply
+	(*ChangedVolumes)(nil),                // 11: ashlar.meta.v1.ChangedVolumes
+	(*ListVolumesReply)(nil),              // 12: ashlar.meta.v1.ListVolumesReply
+	(*ShowVolumeRequest)(nil),             // 13: ashlar.meta.v1.ShowVolumeRequest
+	(*ResizeVolumeRequest)(nil),           // 14: ashlar.meta.v1.ResizeVolumeRequest
+	(*AcceptVolumeRequest)(nil),           // 15: ashlar.meta.v1.AcceptVolumeRequest
+	(*RenameVolumeRequest)(nil),           // 16: ashlar.meta.v1.RenameVolumeRequest
+	(*DeleteVolumeRequest)(nil),           // 17: ashlar.meta.v1.DeleteVolumeRequest
+	(*DeleteVolumeReply)(nil),             // 18: ashlar.meta.v1.DeleteVolumeReply
+	(*UndeleteVolumeRequest)(nil),         // 19: ashlar.meta.v1.UndeleteVolumeRequest
+	(*Target)(nil),                        // 20: ashlar.meta.v1.Target
+	(*Redirect)(nil),                      // 21: ashlar.meta.v1.Redirect
+	(*LUN)(nil),                           // 22: ashlar.meta.v1.LUN
+	(*Initiator)(nil),                     // 23: ashlar.meta.v1.Initiator
+	(*CreateTargetRequest)(nil),           // 24: ashlar.meta.v1.CreateTargetRequest
+	(*ListTargetsRequest)(nil),            // 25: ashlar.meta.v1.ListTargetsRequest
+	(*ListTargetsReply)(nil),              // 26: ashlar.meta.v1.ListTargetsReply
+	(*ShowTargetRequest)(nil),             // 27: ashlar.meta.v1.ShowTargetRequest
+	(*DeleteTargetRequest)(nil),           // 28: ashlar.meta.v1.DeleteTargetRequest
+	(*DeleteTargetReply)(nil),             // 29: ashlar.meta.v1.DeleteTargetReply
+	(*MapLUNRequest)(nil),                 // 30: ashlar.meta.v1.MapLUNRequest
+	(*MapVolumesRequest)(nil),             // 31: ashlar.meta.v1.MapVolumesRequest
+	(*UnmapLUNRequest)(nil),               // 32: ashlar.meta.v1.UnmapLUNRequest
+	(*AllowInitiatorRequest)(nil),         // 33: ashlar.meta.v1.AllowInitiatorRequest
+	(*AllowHostsRequest)(nil),             // 34: ashlar.meta.v1.AllowHostsRequest
+	(*Host)(nil),                          // 35: ashlar.meta.v1.Host
+	(*ShowHostSecretsRequest)(nil),        // 36: ashlar.meta.v1.ShowHostSecretsRequest
+	(*ShowHostSecretsReply)(nil),          // 37: ashlar.meta.v1.ShowHostSecretsReply
+	(*DenyInitiatorRequest)(nil),          // 38: ashlar.meta.v1.DenyInitiatorRequest
+	(*RedirectTargetRequest)(nil),         // 39: ashlar.meta.v1.RedirectTargetRequest
+	(*Chunkserver)(nil),                   // 40: ashlar.meta.v1.Chunkserver
+	(*DiskHealth)(nil),                    // 41: ashlar.meta.v1.DiskHealth
+	(*DiskSpace)(nil),                     // 42: ashlar.meta.v1.DiskSpace
+	(*Peer)(nil),                          // 43: ashlar.meta.v1.Peer
+	(*Copyset)(nil),                       // 44: ashlar.meta.v1.Copyset
+	(*TwoCopies)(nil),                     // 45: ashlar.meta.v1.TwoCopies
+	(*Comparison)(nil),                    // 46: ashlar.meta.v1.Comparison
+	(*Operation)(nil),                     // 47: ashlar.meta.v1.Operation
+	(*ListChunkserversRequest)(nil),       // 48: ashlar.meta.v1.ListChunkserversRequest
+	(*ListChunkserversReply)(nil),         // 49: ashlar.meta.v1.ListChunkserversReply
+	(*ShowChunkserverRequest)(nil),        // 50: ashlar.meta.v1.ShowChunkserverRequest
+	(*ShowChunkserverReply)(nil),          // 51: ashlar.meta.v1.ShowChunkserverReply
+	(*DamagedRange)(nil),                  // 52: ashlar.meta.v1.DamagedRange
+	(*DrainChunkserverRequest)(nil),       // 53: ashlar.meta.v1.DrainChunkserverRequest
+	(*RemoveChunkserverRequest)(nil),      // 54: ashlar.meta.v1.RemoveChunkserverRequest
+	(*RemoveChunkserverReply)(nil),        // 55: ashlar.meta.v1.RemoveChunkserverReply
+	(*ListGatewaysRequest)(nil),           // 56: ashlar.meta.v1.ListGatewaysRequest
+	(*ListGatewaysReply)(nil),             // 57: ashlar.meta.v1.ListGatewaysReply
+	(*RemoveGatewayRequest)(nil),          // 58: ashlar.meta.v1.RemoveGatewayRequest
+	(*RemoveGatewayReply)(nil),            // 59: ashlar.meta.v1.RemoveGatewayReply
+	(*ShowAwaitedRequest)(nil),            // 60: ashlar.meta.v1.ShowAwaitedRequest
+	(*ShowAwaitedReply)(nil),              // 61: ashlar.meta.v1.ShowAwaitedReply
+	(*ListCopysetsRequest)(nil),           // 62: ashlar.meta.v1.ListCopysetsRequest
+	(*ListCopysetsReply)(nil),             // 63: ashlar.meta.v1.ListCopysetsReply
+	(*ShowCopysetRequest)(nil),            // 64: ashlar.meta.v1.ShowCopysetRequest
+	(*ReplacePeerRequest)(nil),            // 65: ashlar.meta.v1.ReplacePeerRequest
+	(*ListSessionsRequest)(nil),           // 66: ashlar.meta.v1.ListSessionsRequest
+	(*ListSessionsReply)(nil),             // 67: ashlar.meta.v1.ListSessionsReply
+	(*Session)(nil),                       // 68: ashlar.meta.v1.Session
+	(*Connection)(nil),                    // 69: ashlar.meta.v1.Connection
+	(*ClusterStatusRequest)(nil),          // 70: ashlar.meta.v1.ClusterStatusRequest
+	(*ClusterStatusReply)(nil),            // 71: ashlar.meta.v1.ClusterStatusReply
+	(*EtcdMember)(nil),                    // 72: ashlar.meta.v1.EtcdMember
+	(*Metaserver)(nil),                    // 73: ashlar.meta.v1.Metaserver
+	(*Gateway)(nil),                       // 74: ashlar.meta.v1.Gateway
+	(*UpgradeStatusRequest)(nil),          // 75: ashlar.meta.v1.UpgradeStatusRequest
+	(*FinishUpgradeRequest)(nil),          // 76: ashlar.meta.v1.FinishUpgradeRequest
+	(*UpgradeStatusReply)(nil),            // 77: ashlar.meta.v1.UpgradeStatusReply
+	(*UpgradeDaemon)(nil),                 // 78: ashlar.meta.v1.UpgradeDaemon
+	(*RegisterChunkserverRequest)(nil),    // 79: ashlar.meta.v1.RegisterChunkserverRequest
+	(*RegisterChunkserverReply)(nil),      // 80: ashlar.meta.v1.RegisterChunkserverReply
+	(*ChunkserverHeartbeatRequest)(nil),   // 81: ashlar.meta.v1.ChunkserverHeartbeatRequest
+	(*CopysetReport)(nil),                 // 82: ashlar.meta.v1.CopysetReport
+	(*ReplicaDigest)(nil),                 // 83: ashlar.meta.v1.ReplicaDigest
+	(*VolumeUsage)(nil),                   // 84: ashlar.meta.v1.VolumeUsage
+	(*ChunkserverHeartbeatReply)(nil),     // 85: ashlar.meta.v1.ChunkserverHeartbeatReply
+	(*ChunkserverAddress)(nil),            // 86: ashlar.meta.v1.ChunkserverAddress
+	(*Order)(nil),                         // 87: ashlar.meta.v1.Order
+	(*TakeOver)(nil),                      // 88: ashlar.meta.v1.TakeOver
+	(*ConfirmMembers)(nil),                // 89: ashlar.meta.v1.ConfirmMembers
+	(*SalvageCopyset)(nil),                // 90: ashlar.meta.v1.SalvageCopyset
+	(*CreatePeer)(nil),                    // 91: ashlar.meta.v1.CreatePeer
+	(*ChangeMembers)(nil),                 // 92: ashlar.meta.v1.ChangeMembers
+	(*MemberChange)(nil),                  // 93: ashlar.meta.v1.MemberChange
+	(*RemoveReplica)(nil),                 // 94: ashlar.meta.v1.RemoveReplica
+	(*TransferLeader)(nil),                // 95: ashlar.meta.v1.TransferLeader
+	(*DistrustReplica)(nil),               // 96: ashlar.meta.v1.DistrustReplica
+	(*RegisterGatewayRequest)(nil),        // 97: ashlar.meta.v1.RegisterGatewayRequest
+	(*RegisterGatewayReply)(nil),          // 98: ashlar.meta.v1.RegisterGatewayReply
+	(*GatewayHeartbeatRequest)(nil),       // 99: ashlar.meta.v1.GatewayHeartbeatRequest
+	(*Waits)(nil),                         // 100: ashlar.meta.v1.Waits
+	(*WaitingCommand)(nil),                // 101: ashlar.meta.v1.WaitingCommand
+	(*NameConflict)(nil),                  // 102: ashlar.meta.v1.NameConflict
+	(*Refused)(nil),                       // 103: ashlar.meta.v1.Refused
+	(*GatewayHeartbeatReply)(nil),         // 104: ashlar.meta.v1.GatewayHeartbeatReply
+	(*VolumeSpace)(nil),                   // 105: ashlar.meta.v1.VolumeSpace
+	(*ReportSessionsRequest)(nil),         // 106: ashlar.meta.v1.ReportSessionsRequest
+	(*ReportSessionsReply)(nil),           // 107: ashlar.meta.v1.ReportSessionsReply
+	(*WatchExportsRequest)(nil),           // 108: ashlar.meta.v1.WatchExportsRequest
+	(*Exports)(nil),                       // 109: ashlar.meta.v1.Exports
+	(*HostPaths)(nil),                     // 110: ashlar.meta.v1.HostPaths
+	(*ExportsGone)(nil),                   // 111: ashlar.meta.v1.ExportsGone
+	(*AttachRequest)(nil),                 // 112: ashlar.meta.v1.AttachRequest
+	(*AttachReply)(nil),                   // 113: ashlar.meta.v1.AttachReply
+	(*NumberRequest)(nil),                 // 114: ashlar.meta.v1.NumberRequest
+	(*NumberReply)(nil),                   // 115: ashlar.meta.v1.NumberReply
+	(*BackupFile)(nil),                    // 116: ashlar.meta.v1.BackupFile
+	(*BackupRequest)(nil),                 // 117: ashlar.meta.v1.BackupRequest
+	(*BackupReply)(nil),                   // 118: ashlar.meta.v1.BackupReply
+	(*RestoreRequest)(nil),                // 119: ashlar.meta.v1.RestoreRequest
+	(*RestoreReply)(nil),                  // 120: ashlar.meta.v1.RestoreReply
+	(*FetchRecordsRequest)(nil),           // 121: ashlar.meta.v1.FetchRecordsRequest
+	(*FetchRecordsReply)(nil),             // 122: ashlar.meta.v1.FetchRecordsReply
+	nil,                                   // 123: ashlar.meta.v1.Volume.LabelsEntry
+	nil,                                   // 124: ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	nil,                                   // 125: ashlar.meta.v1.Session.KeysEntry
+	(*Incident)(nil),                      // 126: ashlar.meta.v1.Incident
+	(*Sanitize)(nil),                      // 127: ashlar.meta.v1.Sanitize
+	(*Base)(nil),                          // 128: ashlar.meta.v1.Base
+	(*Work)(nil),                          // 129: ashlar.meta.v1.Work
+	(*LostBlocks)(nil),                    // 130: ashlar.meta.v1.LostBlocks
+	(*VolumeLimit)(nil),                   // 131: ashlar.meta.v1.VolumeLimit
+	(*BackupStatus)(nil),                  // 132: ashlar.meta.v1.BackupStatus
+	(*Binding)(nil),                       // 133: ashlar.meta.v1.Binding
+	(*BackupGap)(nil),                     // 134: ashlar.meta.v1.BackupGap
+	(*ReservationStatus)(nil),             // 135: ashlar.meta.v1.ReservationStatus
+	(*VolumeMove)(nil),                    // 136: ashlar.meta.v1.VolumeMove
+	(*Fill)(nil),                          // 137: ashlar.meta.v1.Fill
+	(*DiskIdentity)(nil),                  // 138: ashlar.meta.v1.DiskIdentity
+	(*RecoveryStep)(nil),                  // 139: ashlar.meta.v1.RecoveryStep
+	(*BindingCredentials)(nil),            // 140: ashlar.meta.v1.BindingCredentials
+	(*DiskLocation)(nil),                  // 141: ashlar.meta.v1.DiskLocation
+	(*LostPath)(nil),                      // 142: ashlar.meta.v1.LostPath
+	(*RefusedLogin)(nil),                  // 143: ashlar.meta.v1.RefusedLogin
+	(*Alarm)(nil),                         // 144: ashlar.meta.v1.Alarm
+	(*Note)(nil),                          // 145: ashlar.meta.v1.Note
+	(*Task)(nil),                          // 146: ashlar.meta.v1.Task
+	(*UsableSpace)(nil),                   // 147: ashlar.meta.v1.UsableSpace
+	(*Machine)(nil),                       // 148: ashlar.meta.v1.Machine
+	(*Shutdown)(nil),                      // 149: ashlar.meta.v1.Shutdown
+	(*UpgradeProgress)(nil),               // 150: ashlar.meta.v1.UpgradeProgress
+	(*OkToStop)(nil),                      // 151: ashlar.meta.v1.OkToStop
+	(*DownPortal)(nil),                    // 152: ashlar.meta.v1.DownPortal
+	(*Links)(nil),                         // 153: ashlar.meta.v1.Links
+	(*Figures)(nil),                       // 154: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                     // 155: ashlar.meta.v1.Scrubbing
+	(*RevocationsReport)(nil),             // 156: ashlar.meta.v1.RevocationsReport
+	(*ReservedSpaceReport)(nil),           // 157: ashlar.meta.v1.ReservedSpaceReport
+	(*Revocations)(nil),                   // 158: ashlar.meta.v1.Revocations
+	(*ReservedSpaceOrder)(nil),            // 159: ashlar.meta.v1.ReservedSpaceOrder
+	(*Traffic)(nil),                       // 160: ashlar.meta.v1.Traffic
+	(*EndedLogin)(nil),                    // 161: ashlar.meta.v1.EndedLogin
+	(*VolumeReservations)(nil),            // 162: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),            // 163: ashlar.meta.v1.LimitVolumeRequest
+	(*ReserveVolumeRequest)(nil),          // 164: ashlar.meta.v1.ReserveVolumeRequest
+	(*LabelVolumeRequest)(nil),            // 165: ashlar.meta.v1.LabelVolumeRequest
+	(*ShowVolumeReservationRequest)(nil),  // 166: ashlar.meta.v1.ShowVolumeReservationRequest
+	(*ClearVolumeReservationRequest)(nil), // 167: ashlar.meta.v1.ClearVolumeReservationRequest
+	(*CreateSnapshotRequest)(nil),         // 168: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 169: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),           // 170: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 171: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),            // 172: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),          // 173: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),          // 174: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),           // 175: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),            // 176: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),          // 177: ashlar.meta.v1.FlattenVolumeRequest
+	(*MoveVolumeRequest)(nil),             // 178: ashlar.meta.v1.MoveVolumeRequest
+	(*RollbackVolumeRequest)(nil),         // 179: ashlar.meta.v1.RollbackVolumeRequest
+	(*CloneVolumesRequest)(nil),           // 180: ashlar.meta.v1.CloneVolumesRequest
+	(*RollbackVolumesRequest)(nil),        // 181: ashlar.meta.v1.RollbackVolumesRequest
+	(*ScanLunsRequest)(nil),               // 182: ashlar.meta.v1.ScanLunsRequest
+	(*CreateFromLunsRequest)(nil),         // 183: ashlar.meta.v1.CreateFromLunsRequest
+	(*ReleaseLunsRequest)(nil),            // 184: ashlar.meta.v1.ReleaseLunsRequest
+	(*ChangeFillRequest)(nil),             // 185: ashlar.meta.v1.ChangeFillRequest
+	(*WriteImportRequest)(nil),            // 186: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),           // 187: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),           // 188: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),          // 189: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),       // 190: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),       // 191: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),       // 192: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),            // 193: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),               // 194: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),                // 195: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),              // 196: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),           // 197: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),            // 198: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),             // 199: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),           // 200: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),           // 201: ashlar.meta.v1.DeleteBackupRequest
+	(*ListOrphanedBackupsRequest)(nil),    // 202: ashlar.meta.v1.ListOrphanedBackupsRequest
+	(*DeleteOrphanedBackupsRequest)(nil),  // 203: ashlar.meta.v1.DeleteOrphanedBackupsRequest
+	(*PruneRepositoryRequest)(nil),        // 204: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),          // 205: ashlar.meta.v1.RestoreBackupRequest
+	(*RestoreLiveRequest)(nil),            // 206: ashlar.meta.v1.RestoreLiveRequest
+	(*CreateStandbyRequest)(nil),          // 207: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),           // 208: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),            // 209: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),         // 210: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),          // 211: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),         // 212: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),             // 213: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),           // 214: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),           // 215: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),            // 216: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),              // 217: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),             // 218: ashlar.meta.v1.ListEventsRequest
+	(*ListIncidentsRequest)(nil),          // 219: ashlar.meta.v1.ListIncidentsRequest
+	(*AddChannelRequest)(nil),             // 220: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 221: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 222: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 223: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 224: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 225: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 226: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 227: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 228: ashlar.meta.v1.DeletePoolRequest
+	(*ListDisksRequest)(nil),              // 229: ashlar.meta.v1.ListDisksRequest
+	(*AddDiskRequest)(nil),                // 230: ashlar.meta.v1.AddDiskRequest
+	(*RemoveDiskRequest)(nil),             // 231: ashlar.meta.v1.RemoveDiskRequest
+	(*PlanSalvageRequest)(nil),            // 232: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 233: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 234: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 235: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 236: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 237: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 238: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 239: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 240: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 241: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 242: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 243: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 244: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 245: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 246: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 247: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 248: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 249: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 250: ashlar.meta.v1.ReportWorkerRequest
+	(*ReportFillsRequest)(nil),            // 251: ashlar.meta.v1.ReportFillsRequest
+	(*ClaimWorkRequest)(nil),              // 252: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 253: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 254: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 255: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 256: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 257: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 258: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 259: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 260: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 261: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 262: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 263: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 264: ashlar.meta.v1.MoveVolumeReply
+	(*ScanLunsReply)(nil),                 // 265: ashlar.meta.v1.ScanLunsReply
+	(*WriteImportReply)(nil),              // 266: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 267: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 268: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 269: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 270: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 271: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 272: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 273: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 274: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 275: ashlar.meta.v1.ShowBackupReply
+	(*ListOrphanedBackupsReply)(nil),      // 276: ashlar.meta.v1.ListOrphanedBackupsReply
+	(*Standby)(nil),                       // 277: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 278: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 279: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 280: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 281: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 282: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 283: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 284: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 285: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 286: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 287: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 288: ashlar.meta.v1.ListEventsReply
+	(*ListIncidentsReply)(nil),            // 289: ashlar.meta.v1.ListIncidentsReply
+	(*Channel)(nil),                       // 290: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 291: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 292: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 293: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 294: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 295: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 296: ashlar.meta.v1.DeletePoolReply
+	(*ListDisksReply)(nil),                // 297: ashlar.meta.v1.ListDisksReply
+	(*AddDiskReply)(nil),                  // 298: ashlar.meta.v1.AddDiskReply
+	(*Disk)(nil),                          // 299: ashlar.meta.v1.Disk
+	(*SalvagePlan)(nil),                   // 300: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 301: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 302: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 303: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 304: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 305: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 306: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 307: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 308: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 309: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 310: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 311: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 312: ashlar.meta.v1.ReportWorkerReply
+	(*ReportFillsReply)(nil),              // 313: ashlar.meta.v1.ReportFillsReply
+	(*ClaimWorkReply)(nil),                // 314: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 315: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 316: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 317: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
-	125, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
+	126, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
 	7,   // 1: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
 	0,   // 2: ashlar.meta.v1.Volume.state:type_name -> ashlar.meta.v1.VolumeState
 	8,   // 3: ashlar.meta.v1.Volume.attachments:type_name -> ashlar.meta.v1.Attachment
-	126, // 4: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
-	127, // 5: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
-	128, // 6: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
-	129, // 7: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
-	130, // 8: ashlar.meta.v1.Volume.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	131, // 9: ashlar.meta.v1.Volume.backups:type_name -> ashlar.meta.v1.BackupStatus
-	132, // 10: ashlar.meta.v1.Volume.bindings:type_name -> ashlar.meta.v1.Binding
-	122, // 11: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
-	133, // 12: ashlar.meta.v1.Volume.backup_gap:type_name -> ashlar.meta.v1.BackupGap
-	134, // 13: ashlar.meta.v1.Volume.reservation:type_name -> ashlar.meta.v1.ReservationStatus
-	135, // 14: ashlar.meta.v1.Volume.move:type_name -> ashlar.meta.v1.VolumeMove
-	123, // 15: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
-	6,   // 16: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
-	21,  // 17: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
-	22,  // 18: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
-	20,  // 19: ashlar.meta.v1.Target.redirects:type_name -> ashlar.meta.v1.Redirect
-	19,  // 20: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
-	22,  // 21: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
-	34,  // 22: ashlar.meta.v1.AllowHostsRequest.hosts:type_name -> ashlar.meta.v1.Host
-	136, // 23: ashlar.meta.v1.AllowHostsRequest.credentials:type_name -> ashlar.meta.v1.BindingCredentials
-	22,  // 24: ashlar.meta.v1.ShowHostSecretsReply.initiators:type_name -> ashlar.meta.v1.Initiator
-	20,  // 25: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
-	1,   // 26: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
-	40,  // 27: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
-	41,  // 28: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
-	137, // 29: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
-	2,   // 30: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
-	42,  // 31: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
-	46,  // 32: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
-	45,  // 33: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
-	44,  // 34: ashlar.meta.v1.Copyset.two_copies:type_name -> ashlar.meta.v1.TwoCopies
-	39,  // 35: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	39,  // 36: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
-	43,  // 37: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	51,  // 38: ashlar.meta.v1.ShowChunkserverReply.damaged:type_name -> ashlar.meta.v1.DamagedRange
-	73,  // 39: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	43,  // 40: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	67,  // 41: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
-	138, // 42: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	139, // 43: ashlar.meta.v1.ListSessionsReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	68,  // 44: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
-	124, // 45: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
-	72,  // 46: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
-	39,  // 47: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	73,  // 48: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	71,  // 49: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	140, // 50: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
-	125, // 51: ashlar.meta.v1.ClusterStatusReply.incidents:type_name -> ashlar.meta.v1.Incident
-	141, // 52: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
-	142, // 53: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
-	143, // 54: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
-	144, // 55: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
-	72,  // 56: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
-	138, // 57: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	145, // 58: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
-	146, // 59: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
-	139, // 60: ashlar.meta.v1.ClusterStatusReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	147, // 61: ashlar.meta.v1.ClusterStatusReply.ok_to_stop:type_name -> ashlar.meta.v1.OkToStop
-	148, // 62: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	77,  // 63: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	146, // 64: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
-	137, // 65: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	81,  // 66: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	40,  // 67: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	41,  // 68: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	149, // 69: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	150, // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	151, // 71: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	137, // 72: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	152, // 73: ashlar.meta.v1.ChunkserverHeartbeatRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
-	153, // 74: ashlar.meta.v1.ChunkserverHeartbeatRequest.reserved_space:type_name -> ashlar.meta.v1.ReservedSpaceReport
-	42,  // 75: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	83,  // 76: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	82,  // 77: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	86,  // 78: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	85,  // 79: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	154, // 80: ashlar.meta.v1.ChunkserverHeartbeatReply.revocations:type_name -> ashlar.meta.v1.Revocations
-	155, // 81: ashlar.meta.v1.ChunkserverHeartbeatReply.reserved_space:type_name -> ashlar.meta.v1.ReservedSpaceOrder
-	90,  // 82: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	91,  // 83: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	93,  // 84: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	94,  // 85: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	95,  // 86: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	89,  // 87: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	87,  // 88: ashlar.meta.v1.Order.take_over:type_name -> ashlar.meta.v1.TakeOver
-	88,  // 89: ashlar.meta.v1.Order.confirm:type_name -> ashlar.meta.v1.ConfirmMembers
-	42,  // 90: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	92,  // 91: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 92: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	82,  // 93: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	149, // 94: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	156, // 95: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	102, // 96: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	101, // 97: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	148, // 98: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	99,  // 99: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
-	100, // 100: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
-	104, // 101: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	67,  // 102: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	138, // 103: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
-	139, // 104: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	157, // 105: ashlar.meta.v1.ReportSessionsRequest.ended:type_name -> ashlar.meta.v1.EndedLogin
-	19,  // 106: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	6,   // 107: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	43,  // 108: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	85,  // 109: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	73,  // 110: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	158, // 111: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	110, // 112: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	109, // 113: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
-	115, // 114: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	115, // 115: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	115, // 116: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	9,   // 117: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	10,  // 118: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	12,  // 119: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	13,  // 120: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	16,  // 121: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	18,  // 122: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	15,  // 123: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	159, // 124: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	160, // 125: ashlar.meta.v1.Admin.ReserveVolume:input_type -> ashlar.meta.v1.ReserveVolumeRequest
-	161, // 126: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	14,  // 127: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	162, // 128: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
-	163, // 129: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
-	164, // 130: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	165, // 131: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	166, // 132: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	167, // 133: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	168, // 134: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	169, // 135: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	170, // 136: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	171, // 137: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	172, // 138: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	173, // 139: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	174, // 140: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
-	175, // 141: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	9,   // 142: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	176, // 143: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	177, // 144: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	178, // 145: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	179, // 146: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	180, // 147: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	181, // 148: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	182, // 149: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	183, // 150: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	184, // 151: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	185, // 152: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	186, // 153: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	187, // 154: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	188, // 155: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	189, // 156: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	190, // 157: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	191, // 158: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	192, // 159: ashlar.meta.v1.Admin.ListOrphanedBackups:input_type -> ashlar.meta.v1.ListOrphanedBackupsRequest
-	193, // 160: ashlar.meta.v1.Admin.DeleteOrphanedBackups:input_type -> ashlar.meta.v1.DeleteOrphanedBackupsRequest
-	194, // 161: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	195, // 162: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	196, // 163: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	197, // 164: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	198, // 165: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	199, // 166: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	200, // 167: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	201, // 168: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	202, // 169: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	203, // 170: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	23,  // 171: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	24,  // 172: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	26,  // 173: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	27,  // 174: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	29,  // 175: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	30,  // 176: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
-	31,  // 177: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	32,  // 178: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	33,  // 179: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
-	35,  // 180: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
-	37,  // 181: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	38,  // 182: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	65,  // 183: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	69,  // 184: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	204, // 185: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	205, // 186: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	206, // 187: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	207, // 188: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	208, // 189: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
-	209, // 190: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	210, // 191: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	211, // 192: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	212, // 193: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	213, // 194: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	214, // 195: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	215, // 196: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	216, // 197: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	217, // 198: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	47,  // 199: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	49,  // 200: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	52,  // 201: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	218, // 202: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
-	219, // 203: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
-	220, // 204: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
-	53,  // 205: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	221, // 206: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	222, // 207: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	55,  // 208: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	57,  // 209: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	223, // 210: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	224, // 211: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	225, // 212: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	226, // 213: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	227, // 214: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	61,  // 215: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	63,  // 216: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	64,  // 217: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	59,  // 218: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	74,  // 219: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	75,  // 220: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	75,  // 221: ashlar.meta.v1.Admin.FinishOfflineUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	228, // 222: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	229, // 223: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	230, // 224: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	231, // 225: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	232, // 226: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	233, // 227: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	116, // 228: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	118, // 229: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	78,  // 230: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	80,  // 231: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	96,  // 232: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	96,  // 233: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	98,  // 234: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	105, // 235: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	234, // 236: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	107, // 237: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	111, // 238: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	113, // 239: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	235, // 240: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	236, // 241: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	237, // 242: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	238, // 243: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	120, // 244: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	239, // 245: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	240, // 246: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	241, // 247: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	242, // 248: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	243, // 249: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 250: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 251: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 252: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 253: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 254: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 255: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 256: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 257: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 258: ashlar.meta.v1.Admin.ReserveVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 259: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 260: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	134, // 261: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	244, // 262: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	245, // 263: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	246, // 264: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	247, // 265: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	248, // 266: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	249, // 267: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	249, // 268: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	250, // 269: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	251, // 270: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 271: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 272: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	252, // 273: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 274: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 275: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	253, // 276: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 277: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	254, // 278: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	255, // 279: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	255, // 280: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	256, // 281: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	257, // 282: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	258, // 283: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	259, // 284: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	260, // 285: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	260, // 286: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	260, // 287: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	261, // 288: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	262, // 289: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	260, // 290: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	260, // 291: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	263, // 292: ashlar.meta.v1.Admin.ListOrphanedBackups:output_type -> ashlar.meta.v1.ListOrphanedBackupsReply
-	260, // 293: ashlar.meta.v1.Admin.DeleteOrphanedBackups:output_type -> ashlar.meta.v1.Job
-	260, // 294: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	260, // 295: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	264, // 296: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	265, // 297: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	266, // 298: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	267, // 299: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	268, // 300: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	269, // 301: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	270, // 302: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	271, // 303: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 304: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 305: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 306: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 307: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 308: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 309: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 310: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 311: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 312: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 313: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 314: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 315: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	66,  // 316: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	70,  // 317: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	272, // 318: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	273, // 319: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	274, // 320: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	275, // 321: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	276, // 322: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
-	277, // 323: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	278, // 324: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	279, // 325: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	280, // 326: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	281, // 327: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	282, // 328: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	282, // 329: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	282, // 330: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	283, // 331: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	48,  // 332: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	50,  // 333: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 334: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	284, // 335: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
-	285, // 336: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
-	286, // 337: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
-	54,  // 338: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	287, // 339: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	287, // 340: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	56,  // 341: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	58,  // 342: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	288, // 343: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	289, // 344: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	290, // 345: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	291, // 346: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	292, // 347: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	62,  // 348: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 349: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 350: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	60,  // 351: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	76,  // 352: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	76,  // 353: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	76,  // 354: ashlar.meta.v1.Admin.FinishOfflineUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	293, // 355: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	146, // 356: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 357: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 358: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 359: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	294, // 360: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	117, // 361: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	119, // 362: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	79,  // 363: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	84,  // 364: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	97,  // 365: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	97,  // 366: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	103, // 367: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	106, // 368: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	295, // 369: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	108, // 370: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	112, // 371: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	114, // 372: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	296, // 373: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	158, // 374: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	297, // 375: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	298, // 376: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	121, // 377: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	299, // 378: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	300, // 379: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	301, // 380: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	302, // 381: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	303, // 382: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	250, // [250:383] is the sub-list for method output_type
-	117, // [117:250] is the sub-list for method input_type
-	117, // [117:117] is the sub-list for extension type_name
-	117, // [117:117] is the sub-list for extension extendee
-	0,   // [0:117] is the sub-list for field type_name
+	127, // 4: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
+	128, // 5: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
+	129, // 6: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
+	130, // 7: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
+	131, // 8: ashlar.meta.v1.Volume.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	132, // 9: ashlar.meta.v1.Volume.backups:type_name -> ashlar.meta.v1.BackupStatus
+	133, // 10: ashlar.meta.v1.Volume.bindings:type_name -> ashlar.meta.v1.Binding
+	123, // 11: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
+	134, // 12: ashlar.meta.v1.Volume.backup_gap:type_name -> ashlar.meta.v1.BackupGap
+	135, // 13: ashlar.meta.v1.Volume.reservation:type_name -> ashlar.meta.v1.ReservationStatus
+	136, // 14: ashlar.meta.v1.Volume.move:type_name -> ashlar.meta.v1.VolumeMove
+	137, // 15: ashlar.meta.v1.Volume.fill:type_name -> ashlar.meta.v1.Fill
+	138, // 16: ashlar.meta.v1.Volume.identity:type_name -> ashlar.meta.v1.DiskIdentity
+	124, // 17: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	6,   // 18: ashlar.meta.v1.ChangedVolumes.volumes:type_name -> ashlar.meta.v1.Volume
+	139, // 19: ashlar.meta.v1.ChangedVolumes.settings:type_name -> ashlar.meta.v1.RecoveryStep
+	6,   // 20: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
+	22,  // 21: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
+	23,  // 22: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
+	21,  // 23: ashlar.meta.v1.Target.redirects:type_name -> ashlar.meta.v1.Redirect
+	20,  // 24: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
+	23,  // 25: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
+	35,  // 26: ashlar.meta.v1.AllowHostsRequest.hosts:type_name -> ashlar.meta.v1.Host
+	140, // 27: ashlar.meta.v1.AllowHostsRequest.credentials:type_name -> ashlar.meta.v1.BindingCredentials
+	23,  // 28: ashlar.meta.v1.ShowHostSecretsReply.initiators:type_name -> ashlar.meta.v1.Initiator
+	21,  // 29: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
+	1,   // 30: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
+	41,  // 31: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
+	42,  // 32: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
+	141, // 33: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
+	2,   // 34: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
+	43,  // 35: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
+	47,  // 36: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
+	46,  // 37: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
+	45,  // 38: ashlar.meta.v1.Copyset.two_copies:type_name -> ashlar.meta.v1.TwoCopies
+	40,  // 39: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	40,  // 40: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
+	44,  // 41: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	52,  // 42: ashlar.meta.v1.ShowChunkserverReply.damaged:type_name -> ashlar.meta.v1.DamagedRange
+	74,  // 43: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	44,  // 44: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	68,  // 45: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
+	142, // 46: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	143, // 47: ashlar.meta.v1.ListSessionsReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	69,  // 48: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
+	125, // 49: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
+	73,  // 50: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
+	40,  // 51: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	74,  // 52: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	72,  // 53: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
+	144, // 54: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
+	126, // 55: ashlar.meta.v1.ClusterStatusReply.incidents:type_name -> ashlar.meta.v1.Incident
+	145, // 56: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
+	146, // 57: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
+	147, // 58: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
+	148, // 59: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
+	73,  // 60: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
+	142, // 61: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	149, // 62: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
+	150, // 63: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
+	143, // 64: ashlar.meta.v1.ClusterStatusReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	151, // 65: ashlar.meta.v1.ClusterStatusReply.ok_to_stop:type_name -> ashlar.meta.v1.OkToStop
+	152, // 66: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	78,  // 67: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	150, // 68: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
+	141, // 69: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	82,  // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	41,  // 71: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	42,  // 72: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	153, // 73: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	154, // 74: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	155, // 75: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	141, // 76: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	156, // 77: ashlar.meta.v1.ChunkserverHeartbeatRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
+	157, // 78: ashlar.meta.v1.ChunkserverHeartbeatRequest.reserved_space:type_name -> ashlar.meta.v1.ReservedSpaceReport
+	43,  // 79: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	84,  // 80: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	83,  // 81: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	87,  // 82: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	86,  // 83: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	158, // 84: ashlar.meta.v1.ChunkserverHeartbeatReply.revocations:type_name -> ashlar.meta.v1.Revocations
+	159, // 85: ashlar.meta.v1.ChunkserverHeartbeatReply.reserved_space:type_name -> ashlar.meta.v1.ReservedSpaceOrder
+	91,  // 86: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	92,  // 87: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	94,  // 88: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	95,  // 89: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	96,  // 90: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	90,  // 91: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	88,  // 92: ashlar.meta.v1.Order.take_over:type_name -> ashlar.meta.v1.TakeOver
+	89,  // 93: ashlar.meta.v1.Order.confirm:type_name -> ashlar.meta.v1.ConfirmMembers
+	43,  // 94: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	93,  // 95: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 96: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	83,  // 97: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	153, // 98: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	160, // 99: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	103, // 100: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	102, // 101: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	152, // 102: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	100, // 103: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
+	101, // 104: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
+	105, // 105: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	68,  // 106: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	142, // 107: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
+	143, // 108: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	161, // 109: ashlar.meta.v1.ReportSessionsRequest.ended:type_name -> ashlar.meta.v1.EndedLogin
+	20,  // 110: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	6,   // 111: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	44,  // 112: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	86,  // 113: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	74,  // 114: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	162, // 115: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	111, // 116: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	110, // 117: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
+	116, // 118: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	116, // 119: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	116, // 120: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	9,   // 121: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	10,  // 122: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	13,  // 123: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	14,  // 124: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	17,  // 125: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	19,  // 126: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	16,  // 127: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	163, // 128: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	164, // 129: ashlar.meta.v1.Admin.ReserveVolume:input_type -> ashlar.meta.v1.ReserveVolumeRequest
+	165, // 130: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	15,  // 131: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	166, // 132: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
+	167, // 133: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
+	168, // 134: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	169, // 135: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	170, // 136: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	171, // 137: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	172, // 138: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	173, // 139: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	174, // 140: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	175, // 141: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	176, // 142: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	177, // 143: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	178, // 144: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
+	179, // 145: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	180, // 146: ashlar.meta.v1.Admin.CloneVolumes:input_type -> ashlar.meta.v1.CloneVolumesRequest
+	181, // 147: ashlar.meta.v1.Admin.RollbackVolumes:input_type -> ashlar.meta.v1.RollbackVolumesRequest
+	182, // 148: ashlar.meta.v1.Admin.ScanLuns:input_type -> ashlar.meta.v1.ScanLunsRequest
+	183, // 149: ashlar.meta.v1.Admin.CreateFromLuns:input_type -> ashlar.meta.v1.CreateFromLunsRequest
+	184, // 150: ashlar.meta.v1.Admin.ReleaseLuns:input_type -> ashlar.meta.v1.ReleaseLunsRequest
+	185, // 151: ashlar.meta.v1.Admin.ChangeFill:input_type -> ashlar.meta.v1.ChangeFillRequest
+	9,   // 152: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	186, // 153: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	187, // 154: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	188, // 155: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	189, // 156: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	190, // 157: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	191, // 158: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	192, // 159: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	193, // 160: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	194, // 161: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	195, // 162: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	196, // 163: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	197, // 164: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	198, // 165: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	199, // 166: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	200, // 167: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	201, // 168: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	202, // 169: ashlar.meta.v1.Admin.ListOrphanedBackups:input_type -> ashlar.meta.v1.ListOrphanedBackupsRequest
+	203, // 170: ashlar.meta.v1.Admin.DeleteOrphanedBackups:input_type -> ashlar.meta.v1.DeleteOrphanedBackupsRequest
+	204, // 171: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	205, // 172: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	206, // 173: ashlar.meta.v1.Admin.RestoreLive:input_type -> ashlar.meta.v1.RestoreLiveRequest
+	207, // 174: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	208, // 175: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	209, // 176: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	210, // 177: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	211, // 178: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	212, // 179: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	213, // 180: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	214, // 181: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	24,  // 182: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	25,  // 183: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	27,  // 184: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	28,  // 185: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	30,  // 186: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	31,  // 187: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
+	32,  // 188: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	33,  // 189: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	34,  // 190: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
+	36,  // 191: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
+	38,  // 192: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	39,  // 193: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	66,  // 194: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	70,  // 195: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	215, // 196: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	216, // 197: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	217, // 198: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	218, // 199: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	219, // 200: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
+	220, // 201: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	221, // 202: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	222, // 203: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	223, // 204: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	224, // 205: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	225, // 206: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	226, // 207: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	227, // 208: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	228, // 209: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	48,  // 210: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	50,  // 211: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	53,  // 212: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	229, // 213: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
+	230, // 214: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
+	231, // 215: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
+	54,  // 216: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	232, // 217: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	233, // 218: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	56,  // 219: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	58,  // 220: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	234, // 221: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	235, // 222: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	236, // 223: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	237, // 224: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	238, // 225: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	62,  // 226: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	64,  // 227: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	65,  // 228: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	60,  // 229: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	75,  // 230: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	76,  // 231: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	76,  // 232: ashlar.meta.v1.Admin.FinishOfflineUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	239, // 233: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	240, // 234: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	241, // 235: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	242, // 236: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	243, // 237: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	244, // 238: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	117, // 239: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	119, // 240: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	79,  // 241: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	81,  // 242: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	97,  // 243: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	97,  // 244: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	99,  // 245: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	106, // 246: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	245, // 247: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	108, // 248: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	112, // 249: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	114, // 250: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	246, // 251: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	247, // 252: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	248, // 253: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	249, // 254: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	121, // 255: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	250, // 256: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	251, // 257: ashlar.meta.v1.Node.ReportFills:input_type -> ashlar.meta.v1.ReportFillsRequest
+	252, // 258: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	253, // 259: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	254, // 260: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	255, // 261: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 262: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	12,  // 263: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 264: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 265: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	18,  // 266: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 267: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 268: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 269: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 270: ashlar.meta.v1.Admin.ReserveVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 271: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 272: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	135, // 273: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	256, // 274: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	257, // 275: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	258, // 276: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	259, // 277: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	260, // 278: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	261, // 279: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	261, // 280: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	262, // 281: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	263, // 282: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 283: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 284: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	264, // 285: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 286: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 287: ashlar.meta.v1.Admin.CloneVolumes:output_type -> ashlar.meta.v1.ChangedVolumes
+	11,  // 288: ashlar.meta.v1.Admin.RollbackVolumes:output_type -> ashlar.meta.v1.ChangedVolumes
+	265, // 289: ashlar.meta.v1.Admin.ScanLuns:output_type -> ashlar.meta.v1.ScanLunsReply
+	11,  // 290: ashlar.meta.v1.Admin.CreateFromLuns:output_type -> ashlar.meta.v1.ChangedVolumes
+	265, // 291: ashlar.meta.v1.Admin.ReleaseLuns:output_type -> ashlar.meta.v1.ScanLunsReply
+	6,   // 292: ashlar.meta.v1.Admin.ChangeFill:output_type -> ashlar.meta.v1.Volume
+	6,   // 293: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	266, // 294: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 295: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	267, // 296: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	268, // 297: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	268, // 298: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	269, // 299: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	270, // 300: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	271, // 301: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	272, // 302: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	273, // 303: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	273, // 304: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	273, // 305: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	274, // 306: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	275, // 307: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	273, // 308: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	273, // 309: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	276, // 310: ashlar.meta.v1.Admin.ListOrphanedBackups:output_type -> ashlar.meta.v1.ListOrphanedBackupsReply
+	273, // 311: ashlar.meta.v1.Admin.DeleteOrphanedBackups:output_type -> ashlar.meta.v1.Job
+	273, // 312: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	273, // 313: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	11,  // 314: ashlar.meta.v1.Admin.RestoreLive:output_type -> ashlar.meta.v1.ChangedVolumes
+	277, // 315: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	278, // 316: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	279, // 317: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	280, // 318: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	281, // 319: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	282, // 320: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	283, // 321: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	284, // 322: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	20,  // 323: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	26,  // 324: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	20,  // 325: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	29,  // 326: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	20,  // 327: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	20,  // 328: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	20,  // 329: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	20,  // 330: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	20,  // 331: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	37,  // 332: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	20,  // 333: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	20,  // 334: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	67,  // 335: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	71,  // 336: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	285, // 337: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	286, // 338: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	287, // 339: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	288, // 340: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	289, // 341: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
+	290, // 342: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	291, // 343: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	292, // 344: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	293, // 345: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	294, // 346: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	295, // 347: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	295, // 348: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	295, // 349: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	296, // 350: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	49,  // 351: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	51,  // 352: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	40,  // 353: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	297, // 354: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
+	298, // 355: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
+	299, // 356: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
+	55,  // 357: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	300, // 358: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	300, // 359: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	57,  // 360: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	59,  // 361: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	301, // 362: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	302, // 363: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	303, // 364: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	304, // 365: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	305, // 366: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	63,  // 367: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	44,  // 368: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	44,  // 369: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	61,  // 370: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	77,  // 371: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	77,  // 372: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	77,  // 373: ashlar.meta.v1.Admin.FinishOfflineUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	306, // 374: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	150, // 375: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	150, // 376: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	150, // 377: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	150, // 378: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	307, // 379: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	118, // 380: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	120, // 381: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	80,  // 382: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	85,  // 383: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	98,  // 384: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	98,  // 385: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	104, // 386: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	107, // 387: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	308, // 388: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	109, // 389: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	113, // 390: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	115, // 391: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	309, // 392: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	162, // 393: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	310, // 394: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	311, // 395: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	122, // 396: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	312, // 397: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	313, // 398: ashlar.meta.v1.Node.ReportFills:output_type -> ashlar.meta.v1.ReportFillsReply
+	314, // 399: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	315, // 400: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	316, // 401: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	317, // 402: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	262, // [262:403] is the sub-list for method output_type
+	121, // [121:262] is the sub-list for method input_type
+	121, // [121:121] is the sub-list for extension type_name
+	121, // [121:121] is the sub-list for extension extendee
+	0,   // [0:121] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -12387,7 +12518,10 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_disk_proto_init()
 	file_api_meta_v1_disk_admin_proto_init()
 	file_api_meta_v1_event_proto_init()
+	file_api_meta_v1_fill_proto_init()
+	file_api_meta_v1_fill_work_proto_init()
 	file_api_meta_v1_host_proto_init()
+	file_api_meta_v1_identity_proto_init()
 	file_api_meta_v1_incident_proto_init()
 	file_api_meta_v1_job_proto_init()
 	file_api_meta_v1_label_proto_init()
@@ -12415,12 +12549,12 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_watch_proto_init()
 	file_api_meta_v1_work_proto_init()
 	file_api_meta_v1_meta_proto_msgTypes[5].OneofWrappers = []any{}
-	file_api_meta_v1_meta_proto_msgTypes[9].OneofWrappers = []any{}
-	file_api_meta_v1_meta_proto_msgTypes[27].OneofWrappers = []any{}
+	file_api_meta_v1_meta_proto_msgTypes[10].OneofWrappers = []any{}
 	file_api_meta_v1_meta_proto_msgTypes[28].OneofWrappers = []any{}
 	file_api_meta_v1_meta_proto_msgTypes[29].OneofWrappers = []any{}
-	file_api_meta_v1_meta_proto_msgTypes[33].OneofWrappers = []any{}
-	file_api_meta_v1_meta_proto_msgTypes[82].OneofWrappers = []any{
+	file_api_meta_v1_meta_proto_msgTypes[30].OneofWrappers = []any{}
+	file_api_meta_v1_meta_proto_msgTypes[34].OneofWrappers = []any{}
+	file_api_meta_v1_meta_proto_msgTypes[83].OneofWrappers = []any{
 		(*Order_Create)(nil),
 		(*Order_Change)(nil),
 		(*Order_Remove)(nil),
@@ -12436,7 +12570,7 @@ func file_api_meta_v1_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_meta_proto_rawDesc), len(file_api_meta_v1_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   121,
+			NumMessages:   122,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

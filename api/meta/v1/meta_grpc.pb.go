@@ -51,6 +51,12 @@ const (
 	Admin_FlattenVolume_FullMethodName          = "/ashlar.meta.v1.Admin/FlattenVolume"
 	Admin_MoveVolume_FullMethodName             = "/ashlar.meta.v1.Admin/MoveVolume"
 	Admin_RollbackVolume_FullMethodName         = "/ashlar.meta.v1.Admin/RollbackVolume"
+	Admin_CloneVolumes_FullMethodName           = "/ashlar.meta.v1.Admin/CloneVolumes"
+	Admin_RollbackVolumes_FullMethodName        = "/ashlar.meta.v1.Admin/RollbackVolumes"
+	Admin_ScanLuns_FullMethodName               = "/ashlar.meta.v1.Admin/ScanLuns"
+	Admin_CreateFromLuns_FullMethodName         = "/ashlar.meta.v1.Admin/CreateFromLuns"
+	Admin_ReleaseLuns_FullMethodName            = "/ashlar.meta.v1.Admin/ReleaseLuns"
+	Admin_ChangeFill_FullMethodName             = "/ashlar.meta.v1.Admin/ChangeFill"
 	Admin_BeginImport_FullMethodName            = "/ashlar.meta.v1.Admin/BeginImport"
 	Admin_WriteImport_FullMethodName            = "/ashlar.meta.v1.Admin/WriteImport"
 	Admin_FinishImport_FullMethodName           = "/ashlar.meta.v1.Admin/FinishImport"
@@ -72,6 +78,7 @@ const (
 	Admin_DeleteOrphanedBackups_FullMethodName  = "/ashlar.meta.v1.Admin/DeleteOrphanedBackups"
 	Admin_PruneRepository_FullMethodName        = "/ashlar.meta.v1.Admin/PruneRepository"
 	Admin_RestoreBackup_FullMethodName          = "/ashlar.meta.v1.Admin/RestoreBackup"
+	Admin_RestoreLive_FullMethodName            = "/ashlar.meta.v1.Admin/RestoreLive"
 	Admin_CreateStandby_FullMethodName          = "/ashlar.meta.v1.Admin/CreateStandby"
 	Admin_ListStandbys_FullMethodName           = "/ashlar.meta.v1.Admin/ListStandbys"
 	Admin_TestStandby_FullMethodName            = "/ashlar.meta.v1.Admin/TestStandby"
@@ -310,6 +317,34 @@ type AdminClient interface {
 	// FAILED_PRECONDITION if hosts may be using the volume and attached is not set, if the snapshot is not ready, if the
 	// volume is busy with another operation or has data beyond its size, or if a copyset is unavailable.
 	RollbackVolume(ctx context.Context, in *RollbackVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
+	// CloneVolumes clones several snapshots, or none of them.
+	//
+	// Errors: as in CloneVolume.
+	CloneVolumes(ctx context.Context, in *CloneVolumesRequest, opts ...grpc.CallOption) (*ChangedVolumes, error)
+	// RollbackVolumes rolls several volumes back, or none of them, each to a snapshot of its own or of another volume. If the
+	// other volume is stored in other copysets, the volume is filled from the snapshot.
+	//
+	// Errors: as in RollbackVolume. FAILED_PRECONDITION if the block sizes differ, or a fill is needed and no worker is up.
+	RollbackVolumes(ctx context.Context, in *RollbackVolumesRequest, opts ...grpc.CallOption) (*ChangedVolumes, error)
+	// ScanLuns lists the LUNs of another SAN, as a worker sees them.
+	//
+	// Errors: INVALID_ARGUMENT if the URL is invalid. FAILED_PRECONDITION if no worker is up.
+	ScanLuns(ctx context.Context, in *ScanLunsRequest, opts ...grpc.CallOption) (*ScanLunsReply, error)
+	// CreateFromLuns reserves LUNs of another SAN, and creates a volume for each, which is filled from it. The volumes can be
+	// mapped when it returns.
+	//
+	// Errors: FAILED_PRECONDITION if no worker reaches the SAN, or a LUN is unusable or in use. ALREADY_EXISTS if a name or an
+	// identity is taken. Others as in CreateVolume.
+	CreateFromLuns(ctx context.Context, in *CreateFromLunsRequest, opts ...grpc.CallOption) (*ChangedVolumes, error)
+	// ReleaseLuns removes the cluster's reservation from LUNs of another SAN.
+	//
+	// Errors: FAILED_PRECONDITION if no worker reaches the SAN, a fill needs a LUN, or a LUN has another key.
+	ReleaseLuns(ctx context.Context, in *ReleaseLunsRequest, opts ...grpc.CallOption) (*ScanLunsReply, error)
+	// ChangeFill repairs or ends the fill of a volume.
+	//
+	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if it is not being filled, if the change does not apply
+	// to its source, or if give_up is not confirmed.
+	ChangeFill(ctx context.Context, in *ChangeFillRequest, opts ...grpc.CallOption) (*Volume, error)
 	// BeginImport creates a volume to be filled with WriteImport. It cannot be mapped before FinishImport.
 	//
 	// Errors: INVALID_ARGUMENT if the name, size or geometry is invalid. ALREADY_EXISTS if the name is taken. NOT_FOUND
@@ -403,6 +438,10 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the backup does not exist. ALREADY_EXISTS if a name or an identity is taken. RESOURCE_EXHAUSTED
 	// if the data does not fit. Others as in CreateVolume.
 	RestoreBackup(ctx context.Context, in *RestoreBackupRequest, opts ...grpc.CallOption) (*Job, error)
+	// RestoreLive creates volumes, or rolls existing ones back, and fills them from a backup. Hosts can use them when it returns.
+	//
+	// Errors: FAILED_PRECONDITION if no worker is up. Others as in RestoreBackup and RollbackVolumes.
+	RestoreLive(ctx context.Context, in *RestoreLiveRequest, opts ...grpc.CallOption) (*ChangedVolumes, error)
 	// CreateStandby makes volumes follow another cluster's backups. It creates those that do not exist.
 	//
 	// Errors: NOT_FOUND if there is no backup of the volumes. ALREADY_EXISTS if a name is taken. FAILED_PRECONDITION if
@@ -975,6 +1014,66 @@ func (c *adminClient) RollbackVolume(ctx context.Context, in *RollbackVolumeRequ
 	return out, nil
 }
 
+func (c *adminClient) CloneVolumes(ctx context.Context, in *CloneVolumesRequest, opts ...grpc.CallOption) (*ChangedVolumes, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangedVolumes)
+	err := c.cc.Invoke(ctx, Admin_CloneVolumes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) RollbackVolumes(ctx context.Context, in *RollbackVolumesRequest, opts ...grpc.CallOption) (*ChangedVolumes, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangedVolumes)
+	err := c.cc.Invoke(ctx, Admin_RollbackVolumes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ScanLuns(ctx context.Context, in *ScanLunsRequest, opts ...grpc.CallOption) (*ScanLunsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ScanLunsReply)
+	err := c.cc.Invoke(ctx, Admin_ScanLuns_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) CreateFromLuns(ctx context.Context, in *CreateFromLunsRequest, opts ...grpc.CallOption) (*ChangedVolumes, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangedVolumes)
+	err := c.cc.Invoke(ctx, Admin_CreateFromLuns_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ReleaseLuns(ctx context.Context, in *ReleaseLunsRequest, opts ...grpc.CallOption) (*ScanLunsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ScanLunsReply)
+	err := c.cc.Invoke(ctx, Admin_ReleaseLuns_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ChangeFill(ctx context.Context, in *ChangeFillRequest, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, Admin_ChangeFill_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) BeginImport(ctx context.Context, in *CreateVolumeRequest, opts ...grpc.CallOption) (*Volume, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Volume)
@@ -1179,6 +1278,16 @@ func (c *adminClient) RestoreBackup(ctx context.Context, in *RestoreBackupReques
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Job)
 	err := c.cc.Invoke(ctx, Admin_RestoreBackup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) RestoreLive(ctx context.Context, in *RestoreLiveRequest, opts ...grpc.CallOption) (*ChangedVolumes, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangedVolumes)
+	err := c.cc.Invoke(ctx, Admin_RestoreLive_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -2036,6 +2145,34 @@ type AdminServer interface {
 	// FAILED_PRECONDITION if hosts may be using the volume and attached is not set, if the snapshot is not ready, if the
 	// volume is busy with another operation or has data beyond its size, or if a copyset is unavailable.
 	RollbackVolume(context.Context, *RollbackVolumeRequest) (*Volume, error)
+	// CloneVolumes clones several snapshots, or none of them.
+	//
+	// Errors: as in CloneVolume.
+	CloneVolumes(context.Context, *CloneVolumesRequest) (*ChangedVolumes, error)
+	// RollbackVolumes rolls several volumes back, or none of them, each to a snapshot of its own or of another volume. If the
+	// other volume is stored in other copysets, the volume is filled from the snapshot.
+	//
+	// Errors: as in RollbackVolume. FAILED_PRECONDITION if the block sizes differ, or a fill is needed and no worker is up.
+	RollbackVolumes(context.Context, *RollbackVolumesRequest) (*ChangedVolumes, error)
+	// ScanLuns lists the LUNs of another SAN, as a worker sees them.
+	//
+	// Errors: INVALID_ARGUMENT if the URL is invalid. FAILED_PRECONDITION if no worker is up.
+	ScanLuns(context.Context, *ScanLunsRequest) (*ScanLunsReply, error)
+	// CreateFromLuns reserves LUNs of another SAN, and creates a volume for each, which is filled from it. The volumes can be
+	// mapped when it returns.
+	//
+	// Errors: FAILED_PRECONDITION if no worker reaches the SAN, or a LUN is unusable or in use. ALREADY_EXISTS if a name or an
+	// identity is taken. Others as in CreateVolume.
+	CreateFromLuns(context.Context, *CreateFromLunsRequest) (*ChangedVolumes, error)
+	// ReleaseLuns removes the cluster's reservation from LUNs of another SAN.
+	//
+	// Errors: FAILED_PRECONDITION if no worker reaches the SAN, a fill needs a LUN, or a LUN has another key.
+	ReleaseLuns(context.Context, *ReleaseLunsRequest) (*ScanLunsReply, error)
+	// ChangeFill repairs or ends the fill of a volume.
+	//
+	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if it is not being filled, if the change does not apply
+	// to its source, or if give_up is not confirmed.
+	ChangeFill(context.Context, *ChangeFillRequest) (*Volume, error)
 	// BeginImport creates a volume to be filled with WriteImport. It cannot be mapped before FinishImport.
 	//
 	// Errors: INVALID_ARGUMENT if the name, size or geometry is invalid. ALREADY_EXISTS if the name is taken. NOT_FOUND
@@ -2129,6 +2266,10 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the backup does not exist. ALREADY_EXISTS if a name or an identity is taken. RESOURCE_EXHAUSTED
 	// if the data does not fit. Others as in CreateVolume.
 	RestoreBackup(context.Context, *RestoreBackupRequest) (*Job, error)
+	// RestoreLive creates volumes, or rolls existing ones back, and fills them from a backup. Hosts can use them when it returns.
+	//
+	// Errors: FAILED_PRECONDITION if no worker is up. Others as in RestoreBackup and RollbackVolumes.
+	RestoreLive(context.Context, *RestoreLiveRequest) (*ChangedVolumes, error)
 	// CreateStandby makes volumes follow another cluster's backups. It creates those that do not exist.
 	//
 	// Errors: NOT_FOUND if there is no backup of the volumes. ALREADY_EXISTS if a name is taken. FAILED_PRECONDITION if
@@ -2526,6 +2667,24 @@ func (UnimplementedAdminServer) MoveVolume(context.Context, *MoveVolumeRequest) 
 func (UnimplementedAdminServer) RollbackVolume(context.Context, *RollbackVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method RollbackVolume not implemented")
 }
+func (UnimplementedAdminServer) CloneVolumes(context.Context, *CloneVolumesRequest) (*ChangedVolumes, error) {
+	return nil, status.Error(codes.Unimplemented, "method CloneVolumes not implemented")
+}
+func (UnimplementedAdminServer) RollbackVolumes(context.Context, *RollbackVolumesRequest) (*ChangedVolumes, error) {
+	return nil, status.Error(codes.Unimplemented, "method RollbackVolumes not implemented")
+}
+func (UnimplementedAdminServer) ScanLuns(context.Context, *ScanLunsRequest) (*ScanLunsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ScanLuns not implemented")
+}
+func (UnimplementedAdminServer) CreateFromLuns(context.Context, *CreateFromLunsRequest) (*ChangedVolumes, error) {
+	return nil, status.Error(codes.Unimplemented, "method CreateFromLuns not implemented")
+}
+func (UnimplementedAdminServer) ReleaseLuns(context.Context, *ReleaseLunsRequest) (*ScanLunsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReleaseLuns not implemented")
+}
+func (UnimplementedAdminServer) ChangeFill(context.Context, *ChangeFillRequest) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeFill not implemented")
+}
 func (UnimplementedAdminServer) BeginImport(context.Context, *CreateVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method BeginImport not implemented")
 }
@@ -2588,6 +2747,9 @@ func (UnimplementedAdminServer) PruneRepository(context.Context, *PruneRepositor
 }
 func (UnimplementedAdminServer) RestoreBackup(context.Context, *RestoreBackupRequest) (*Job, error) {
 	return nil, status.Error(codes.Unimplemented, "method RestoreBackup not implemented")
+}
+func (UnimplementedAdminServer) RestoreLive(context.Context, *RestoreLiveRequest) (*ChangedVolumes, error) {
+	return nil, status.Error(codes.Unimplemented, "method RestoreLive not implemented")
 }
 func (UnimplementedAdminServer) CreateStandby(context.Context, *CreateStandbyRequest) (*Standby, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateStandby not implemented")
@@ -3261,6 +3423,114 @@ func _Admin_RollbackVolume_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_CloneVolumes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CloneVolumesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).CloneVolumes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_CloneVolumes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).CloneVolumes(ctx, req.(*CloneVolumesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_RollbackVolumes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RollbackVolumesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).RollbackVolumes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_RollbackVolumes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).RollbackVolumes(ctx, req.(*RollbackVolumesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ScanLuns_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ScanLunsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ScanLuns(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ScanLuns_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ScanLuns(ctx, req.(*ScanLunsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_CreateFromLuns_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreateFromLunsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).CreateFromLuns(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_CreateFromLuns_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).CreateFromLuns(ctx, req.(*CreateFromLunsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ReleaseLuns_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReleaseLunsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ReleaseLuns(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ReleaseLuns_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ReleaseLuns(ctx, req.(*ReleaseLunsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ChangeFill_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeFillRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ChangeFill(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ChangeFill_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ChangeFill(ctx, req.(*ChangeFillRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_BeginImport_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CreateVolumeRequest)
 	if err := dec(in); err != nil {
@@ -3635,6 +3905,24 @@ func _Admin_RestoreBackup_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServer).RestoreBackup(ctx, req.(*RestoreBackupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_RestoreLive_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RestoreLiveRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).RestoreLive(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_RestoreLive_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).RestoreLive(ctx, req.(*RestoreLiveRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -4935,6 +5223,30 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Admin_RollbackVolume_Handler,
 		},
 		{
+			MethodName: "CloneVolumes",
+			Handler:    _Admin_CloneVolumes_Handler,
+		},
+		{
+			MethodName: "RollbackVolumes",
+			Handler:    _Admin_RollbackVolumes_Handler,
+		},
+		{
+			MethodName: "ScanLuns",
+			Handler:    _Admin_ScanLuns_Handler,
+		},
+		{
+			MethodName: "CreateFromLuns",
+			Handler:    _Admin_CreateFromLuns_Handler,
+		},
+		{
+			MethodName: "ReleaseLuns",
+			Handler:    _Admin_ReleaseLuns_Handler,
+		},
+		{
+			MethodName: "ChangeFill",
+			Handler:    _Admin_ChangeFill_Handler,
+		},
+		{
 			MethodName: "BeginImport",
 			Handler:    _Admin_BeginImport_Handler,
 		},
@@ -5017,6 +5329,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RestoreBackup",
 			Handler:    _Admin_RestoreBackup_Handler,
+		},
+		{
+			MethodName: "RestoreLive",
+			Handler:    _Admin_RestoreLive_Handler,
 		},
 		{
 			MethodName: "CreateStandby",
@@ -5312,6 +5628,7 @@ const (
 	Node_ResetAwaited_FullMethodName               = "/ashlar.meta.v1.Node/ResetAwaited"
 	Node_FetchRecords_FullMethodName               = "/ashlar.meta.v1.Node/FetchRecords"
 	Node_ReportWorker_FullMethodName               = "/ashlar.meta.v1.Node/ReportWorker"
+	Node_ReportFills_FullMethodName                = "/ashlar.meta.v1.Node/ReportFills"
 	Node_ClaimWork_FullMethodName                  = "/ashlar.meta.v1.Node/ClaimWork"
 	Node_FinishClaim_FullMethodName                = "/ashlar.meta.v1.Node/FinishClaim"
 	Node_ShowRoutes_FullMethodName                 = "/ashlar.meta.v1.Node/ShowRoutes"
@@ -5359,6 +5676,8 @@ type NodeClient interface {
 	FetchRecords(ctx context.Context, in *FetchRecordsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FetchRecordsReply], error)
 	// ReportWorker shows that a worker is up, and renews its claims.
 	ReportWorker(ctx context.Context, in *ReportWorkerRequest, opts ...grpc.CallOption) (*ReportWorkerReply, error)
+	// ReportFills exchanges the progress of a worker's passes for the fills of the cluster.
+	ReportFills(ctx context.Context, in *ReportFillsRequest, opts ...grpc.CallOption) (*ReportFillsReply, error)
 	// ClaimWork gives a worker one step of a job.
 	ClaimWork(ctx context.Context, in *ClaimWorkRequest, opts ...grpc.CallOption) (*ClaimWorkReply, error)
 	// FinishClaim reports the outcome of a step. It has no effect if the claim is lost.
@@ -5555,6 +5874,16 @@ func (c *nodeClient) ReportWorker(ctx context.Context, in *ReportWorkerRequest, 
 	return out, nil
 }
 
+func (c *nodeClient) ReportFills(ctx context.Context, in *ReportFillsRequest, opts ...grpc.CallOption) (*ReportFillsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportFillsReply)
+	err := c.cc.Invoke(ctx, Node_ReportFills_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeClient) ClaimWork(ctx context.Context, in *ClaimWorkRequest, opts ...grpc.CallOption) (*ClaimWorkReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ClaimWorkReply)
@@ -5636,6 +5965,8 @@ type NodeServer interface {
 	FetchRecords(*FetchRecordsRequest, grpc.ServerStreamingServer[FetchRecordsReply]) error
 	// ReportWorker shows that a worker is up, and renews its claims.
 	ReportWorker(context.Context, *ReportWorkerRequest) (*ReportWorkerReply, error)
+	// ReportFills exchanges the progress of a worker's passes for the fills of the cluster.
+	ReportFills(context.Context, *ReportFillsRequest) (*ReportFillsReply, error)
 	// ClaimWork gives a worker one step of a job.
 	ClaimWork(context.Context, *ClaimWorkRequest) (*ClaimWorkReply, error)
 	// FinishClaim reports the outcome of a step. It has no effect if the claim is lost.
@@ -5701,6 +6032,9 @@ func (UnimplementedNodeServer) FetchRecords(*FetchRecordsRequest, grpc.ServerStr
 }
 func (UnimplementedNodeServer) ReportWorker(context.Context, *ReportWorkerRequest) (*ReportWorkerReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportWorker not implemented")
+}
+func (UnimplementedNodeServer) ReportFills(context.Context, *ReportFillsRequest) (*ReportFillsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportFills not implemented")
 }
 func (UnimplementedNodeServer) ClaimWork(context.Context, *ClaimWorkRequest) (*ClaimWorkReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClaimWork not implemented")
@@ -6009,6 +6343,24 @@ func _Node_ReportWorker_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Node_ReportFills_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportFillsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).ReportFills(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_ReportFills_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).ReportFills(ctx, req.(*ReportFillsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Node_ClaimWork_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ClaimWorkRequest)
 	if err := dec(in); err != nil {
@@ -6143,6 +6495,10 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReportWorker",
 			Handler:    _Node_ReportWorker_Handler,
+		},
+		{
+			MethodName: "ReportFills",
+			Handler:    _Node_ReportFills_Handler,
 		},
 		{
 			MethodName: "ClaimWork",
