@@ -39,6 +39,7 @@ const (
 	Pause
 	Seal
 	Describe
+	Supply
 )
 
 // FindChunksMax limits the chunks that one FindChunks covers.

@@ -32,6 +32,7 @@ const (
 	IO
 	StaleCut
 	Sealed
+	Unfilled
 )
 
 // Result is the part of a response that does not alias the receive buffer.
@@ -45,7 +46,7 @@ type Result struct {
 	// Message is valid UTF-8.
 	Message string
 	Runs    []layout.Run
-	// Cut is the highest write barrier number used so far.
+	// Cut is the highest write barrier number used so far, or the number of a fill.
 	Cut uint64
 	// Shared reports that the chunkserver is serving several volumes.
 	Shared bool

@@ -7,13 +7,16 @@ import "math/bits"
 // size or the geometry of a volume, so the base holds both:
 //
 //	Version   the size, in blocks
-//	Volume    0xff  flag:1  zero:3  stripe count:1  log2 of the blocks of a chunk:1  log2 of the blocks of a stripe unit:1
+//	Volume    0xff  flags:1  zero:3  stripe count:1  log2 of the blocks of a chunk:1  log2 of the blocks of a stripe unit:1
 //
-// The fields of Volume are in bytes, most significant first. The flag is 1 in the base of a lost version.
+// The fields of Volume are in bytes, most significant first. The flags are 1 in the base of a lost version, and 2 in an
+// unfilled base.
 const (
-	lostMark    = 0xff << 56
-	lostVersion = 1 << 48
-	lostFields  = 1<<24 - 1
+	lostMark     = 0xff << 56
+	lostVersion  = 1 << 48
+	lostUnfilled = 2 << 48
+	lostFlags    = lostVersion | lostUnfilled
+	lostFields   = 1<<24 - 1
 	// lostChunkBitsMax is log2 of the blocks of the largest chunk, which has 1 GiB.
 	lostChunkBitsMax = 18
 )
@@ -36,6 +39,13 @@ func LostVersionBase(m *Map) Base {
 	return b
 }
 
+// UnfilledBase is like LostBase, for a fill: a worker can still supply the blocks. Only a volume's content has such a base.
+func UnfilledBase(m *Map) Base {
+	b := LostBase(m)
+	b.Volume |= lostUnfilled
+	return b
+}
+
 // geometry returns the stripe count of a lost base, and log2 of the blocks of a chunk and of a stripe unit.
 func (b Base) geometry() (count uint64, chunk, unit uint8) {
 	return uint64(uint8(b.Volume >> 16)), uint8(b.Volume >> 8), uint8(b.Volume)
@@ -44,18 +54,30 @@ func (b Base) geometry() (count uint64, chunk, unit uint8) {
 // Lost reports whether b is a lost base. It names no version, and has no base itself.
 func (b Base) Lost() bool {
 	count, chunk, unit := b.geometry()
-	return b.Is() && b.Volume&^(lostVersion|lostFields) == lostMark && count > 0 && unit <= chunk && chunk <= lostChunkBitsMax
+	marked := b.Volume&^(lostFlags|lostFields) == lostMark && b.Volume&lostFlags != lostFlags
+	return b.Is() && marked && count > 0 && unit <= chunk && chunk <= lostChunkBitsMax
 }
 
 // OfLostVersion reports whether b is a result of LostVersionBase.
 func (b Base) OfLostVersion() bool { return b.Lost() && b.Volume&lostVersion != 0 }
 
-// Loss returns a lost base as a content inherits from it, and the zero Base for any other.
+// Unfilled reports whether b is a result of UnfilledBase. It is then also a lost base.
+func (b Base) Unfilled() bool { return b.Volume&lostUnfilled != 0 && b.Lost() }
+
+// OfVersion returns the base of a version that is taken of a content with the base b. Its unfilled blocks are lost.
+func (b Base) OfVersion() Base {
+	if b.Unfilled() {
+		return b.Loss()
+	}
+	return b
+}
+
+// Loss returns a lost base without its flags, and the zero Base for any other.
 func (b Base) Loss() Base {
 	if !b.Lost() {
 		return Base{}
 	}
-	b.Volume &^= lostVersion
+	b.Volume &^= lostFlags
 	return b
 }
 

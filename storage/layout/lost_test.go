@@ -11,6 +11,10 @@ func TestLostBase(t *testing.T) {
 			if v := LostVersionBase(m); !b.Lost() || b.OfLostVersion() || !v.OfLostVersion() || v.Loss() != b || !b.Before(1) {
 				t.Fatalf("%+v has the bases %v and %v", m, b, v)
 			}
+			u := UnfilledBase(m)
+			if !u.Lost() || !u.Unfilled() || b.Unfilled() || u.OfLostVersion() || u.OfVersion() != b || u.LostBlocks(0) != b.LostBlocks(0) {
+				t.Fatalf("%+v has the bases %v and %v", m, b, u)
+			}
 			for chunk := range 4 * g[2] {
 				for block := range g[0] {
 					if lost := block < b.LostBlocks(chunk); lost != (m.Offset(chunk, block*BlockSize) < size) {
@@ -21,7 +25,7 @@ func TestLostBase(t *testing.T) {
 		}
 	}
 	for _, b := range []Base{{}, {Volume: 1, Version: 1}, {Volume: lostMark, Version: 1}, {Volume: ^VolumeID(0), Version: 1}} {
-		if b.Lost() || b.Loss().Is() || b.LostBlocks(0) != 0 {
+		if b.Lost() || b.Unfilled() || b.OfVersion() != b || b.Loss().Is() || b.LostBlocks(0) != 0 {
 			t.Errorf("%v is lost", b)
 		}
 	}

@@ -69,6 +69,7 @@ const (
 	// volume's last OP_REBASE.
 	Op_OP_REBASE Op = 15
 	// OP_DETACH removes the base that the OP_REBASE with this seq set. Blocks that are still inherited become zeroes.
+	// It also removes the unfilled base of the OP_LOSE with this seq, but no other lost base.
 	Op_OP_DETACH Op = 16
 	// OP_FILL copies the inherited blocks of the range into the volume: whole blocks, 1 MiB at most.
 	Op_OP_FILL Op = 17
@@ -77,8 +78,10 @@ const (
 	// OP_LOSE is like OP_REBASE, with a base in which every block is lost (LostBase in package storage/layout). Reading a
 	// lost block, or changing part of it, fails with STATUS_CHECKSUM until the whole block is written, zeroed or
 	// discarded. With a LostVersionBase it leaves the content alone, and adds the version seq, in which every block is lost.
+	// With an UnfilledBase it starts a fill: such requests fail with STATUS_UNFILLED instead, and a sealed volume rejects it.
 	//
-	// A closed copyset rejects OP_HOLD to OP_LOSE with STATUS_BUSY, unless fence.epoch is the number of its salvage.
+	// A closed copyset rejects OP_HOLD to OP_LOSE, and OP_SUPPLY, with STATUS_BUSY, unless fence.epoch is the number of its
+	// salvage.
 	Op_OP_LOSE Op = 18
 	// OP_OPEN lets hosts use a copyset that the salvage with the number seq has closed.
 	Op_OP_OPEN Op = 19
@@ -102,6 +105,11 @@ const (
 	// OP_DESCRIBE stores data as the description of the volume, on behalf of the metaserver, unless the copyset has one with a
 	// higher fence. InspectCopyset returns it until the volume is deleted.
 	Op_OP_DESCRIBE Op = 24
+	// OP_SUPPLY writes those blocks of a range that are still unfilled, on behalf of a worker. Without data it zeroes them.
+	// The range consists of whole blocks. seq is that of the fill's OP_LOSE. If the volume's last OP_REBASE or OP_LOSE has
+	// another one, the response is STATUS_STALE_CUT. There is no fence, and initiator only marks background work, if it is a
+	// bulk id.
+	Op_OP_SUPPLY Op = 25
 )
 
 // Enum value maps for Op.
@@ -130,6 +138,7 @@ var (
 		22: "OP_PAUSE",
 		23: "OP_SEAL",
 		24: "OP_DESCRIBE",
+		25: "OP_SUPPLY",
 	}
 	Op_value = map[string]int32{
 		"OP_UNSPECIFIED":       0,
@@ -155,6 +164,7 @@ var (
 		"OP_PAUSE":             22,
 		"OP_SEAL":              23,
 		"OP_DESCRIBE":          24,
+		"OP_SUPPLY":            25,
 	}
 )
 
@@ -218,11 +228,14 @@ const (
 	// STATUS_IO: the disk failed; another peer may serve.
 	Status_STATUS_IO Status = 14
 	// STATUS_STALE_CUT: the number of an OP_HOLD was used before, the hold ended before an OP_KEEP, the base of an
-	// OP_REBASE does not exist, or the volume of an OP_DETACH has a later base.
+	// OP_REBASE does not exist, or the volume of an OP_DETACH or OP_SUPPLY has another base.
 	Status_STATUS_STALE_CUT Status = 15
 	// STATUS_SEALED: the volume is switching to another copy, or has done so. Neither this request nor an earlier one with
 	// its sequence number has had an effect.
 	Status_STATUS_SEALED Status = 16
+	// STATUS_UNFILLED: the request needs a block that a worker has yet to supply; cut holds the number of the fill. The request
+	// had no effect, and no other with its sequence number will have one.
+	Status_STATUS_UNFILLED Status = 17
 )
 
 // Enum value maps for Status.
@@ -245,6 +258,7 @@ var (
 		14: "STATUS_IO",
 		15: "STATUS_STALE_CUT",
 		16: "STATUS_SEALED",
+		17: "STATUS_UNFILLED",
 	}
 	Status_value = map[string]int32{
 		"STATUS_UNSPECIFIED":     0,
@@ -264,6 +278,7 @@ var (
 		"STATUS_IO":              14,
 		"STATUS_STALE_CUT":       15,
 		"STATUS_SEALED":          16,
+		"STATUS_UNFILLED":        17,
 	}
 )
 
@@ -634,7 +649,8 @@ type Response struct {
 	Message string `protobuf:"bytes,9,opt,name=message,proto3" json:"message,omitempty"`
 	// runs is the result of OP_ALLOCATION and OP_FIND_CHUNKS.
 	Runs []*Run `protobuf:"bytes,10,rep,name=runs,proto3" json:"runs,omitempty"`
-	// cut, for an OP_HOLD that fails with STATUS_STALE_CUT, is the highest number used so far.
+	// cut, for an OP_HOLD that fails with STATUS_STALE_CUT, is the highest number used so far. For an OP_SUPPLY, and
+	// with STATUS_UNFILLED, it is the seq of the volume's last OP_REBASE or OP_LOSE.
 	Cut uint64 `protobuf:"varint,11,opt,name=cut,proto3" json:"cut,omitempty"`
 	// shared reports that the chunkserver has served several volumes since the stream's previous batch of responses. It
 	// asks the client to keep fewer requests in flight, and may be ignored.
@@ -868,7 +884,7 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x03Run\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\rR\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\rR\x06length\x12\x1c\n" +
-	"\tallocated\x18\x03 \x01(\bR\tallocated*\x8d\x03\n" +
+	"\tallocated\x18\x03 \x01(\bR\tallocated*\x9c\x03\n" +
 	"\x02Op\x12\x12\n" +
 	"\x0eOP_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aOP_READ\x10\x01\x12\f\n" +
@@ -893,9 +909,10 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x0eOP_FIND_CHUNKS\x10\x15\x12\f\n" +
 	"\bOP_PAUSE\x10\x16\x12\v\n" +
 	"\aOP_SEAL\x10\x17\x12\x0f\n" +
-	"\vOP_DESCRIBE\x10\x18\"\x04\b\n" +
+	"\vOP_DESCRIBE\x10\x18\x12\r\n" +
+	"\tOP_SUPPLY\x10\x19\"\x04\b\n" +
 	"\x10\n" +
-	"\"\x04\b\x0e\x10\x0e*\xf1\x02\n" +
+	"\"\x04\b\x0e\x10\x0e*\x86\x03\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tSTATUS_OK\x10\x01\x12\x15\n" +
@@ -914,7 +931,8 @@ const file_api_chunk_v1_chunk_proto_rawDesc = "" +
 	"\x0eSTATUS_VERSION\x10\r\x12\r\n" +
 	"\tSTATUS_IO\x10\x0e\x12\x14\n" +
 	"\x10STATUS_STALE_CUT\x10\x0f\x12\x11\n" +
-	"\rSTATUS_SEALED\x10\x10B7Z5github.com/ashlar-storage/ashlar/api/chunk/v1;chunkv1b\x06proto3"
+	"\rSTATUS_SEALED\x10\x10\x12\x13\n" +
+	"\x0fSTATUS_UNFILLED\x10\x11B7Z5github.com/ashlar-storage/ashlar/api/chunk/v1;chunkv1b\x06proto3"
 
 var (
 	file_api_chunk_v1_chunk_proto_rawDescOnce sync.Once

@@ -900,8 +900,10 @@ type VolumeInCopyset struct {
 	Description           []byte `protobuf:"bytes,700,opt,name=description,proto3" json:"description,omitempty"`
 	DescriptionEpoch      uint64 `protobuf:"varint,701,opt,name=description_epoch,json=descriptionEpoch,proto3" json:"description_epoch,omitempty"`
 	DescriptionGeneration uint64 `protobuf:"varint,702,opt,name=description_generation,json=descriptionGeneration,proto3" json:"description_generation,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// unfilled means that the content's own base is that of a fill, whose number is rebased. lost is false then.
+	Unfilled      bool `protobuf:"varint,703,opt,name=unfilled,proto3" json:"unfilled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VolumeInCopyset) Reset() {
@@ -1023,6 +1025,13 @@ func (x *VolumeInCopyset) GetDescriptionGeneration() uint64 {
 		return x.DescriptionGeneration
 	}
 	return 0
+}
+
+func (x *VolumeInCopyset) GetUnfilled() bool {
+	if x != nil {
+		return x.Unfilled
+	}
+	return false
 }
 
 type VersionInCopyset struct {
@@ -1237,8 +1246,15 @@ type ListLostRequest struct {
 	Copyset uint64                 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
 	Volume  uint64                 `protobuf:"varint,2,opt,name=volume,proto3" json:"volume,omitempty"`
 	// version is 0 for the current content.
-	Version       uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	First         uint32 `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"`
+	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	First   uint32 `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"`
+	// chunks, if not empty, limits the reply to these chunks. They are in ascending order.
+	Chunks []uint32 `protobuf:"varint,5,rep,packed,name=chunks,proto3" json:"chunks,omitempty"`
+	// fill, if not 0, limits the reply to the unfilled blocks of the fill with that number. version must be 0. The call fails
+	// with FAILED_PRECONDITION if the copyset has yet to get the fill's OP_LOSE.
+	Fill uint64 `protobuf:"varint,6,opt,name=fill,proto3" json:"fill,omitempty"`
+	// paced is as in ReadVersionRequest.
+	Paced         bool `protobuf:"varint,7,opt,name=paced,proto3" json:"paced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1299,6 +1315,27 @@ func (x *ListLostRequest) GetFirst() uint32 {
 		return x.First
 	}
 	return 0
+}
+
+func (x *ListLostRequest) GetChunks() []uint32 {
+	if x != nil {
+		return x.Chunks
+	}
+	return nil
+}
+
+func (x *ListLostRequest) GetFill() uint64 {
+	if x != nil {
+		return x.Fill
+	}
+	return 0
+}
+
+func (x *ListLostRequest) GetPaced() bool {
+	if x != nil {
+		return x.Paced
+	}
+	return false
 }
 
 type ListLostReply struct {
@@ -1469,7 +1506,7 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\x13InspectCopysetReply\x12:\n" +
 	"\avolumes\x18\x01 \x03(\v2 .ashlar.chunk.v1.VolumeInCopysetR\avolumes\x12\x1f\n" +
 	"\vnext_volume\x18\x02 \x01(\x04R\n" +
-	"nextVolume\"\xe2\x03\n" +
+	"nextVolume\"\xff\x03\n" +
 	"\x0fVolumeInCopyset\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12+\n" +
 	"\x11access_generation\x18\x02 \x01(\x04R\x10accessGeneration\x12\x12\n" +
@@ -1484,7 +1521,8 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\texchanges\x18\xc5\x04 \x03(\x06R\texchanges\x12!\n" +
 	"\vdescription\x18\xbc\x05 \x01(\fR\vdescription\x12,\n" +
 	"\x11description_epoch\x18\xbd\x05 \x01(\x04R\x10descriptionEpoch\x126\n" +
-	"\x16description_generation\x18\xbe\x05 \x01(\x04R\x15descriptionGeneration\"\xcd\x01\n" +
+	"\x16description_generation\x18\xbe\x05 \x01(\x04R\x15descriptionGeneration\x12\x1b\n" +
+	"\bunfilled\x18\xbf\x05 \x01(\bR\bunfilled\"\xcd\x01\n" +
 	"\x10VersionInCopyset\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
 	"\vbase_volume\x18\x02 \x01(\x04R\n" +
@@ -1500,12 +1538,15 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\x05first\x18\x03 \x01(\rR\x05first\"[\n" +
 	"\x0fListChunksReply\x124\n" +
 	"\x06chunks\x18\x01 \x03(\v2\x1c.ashlar.chunk.v1.StoredChunkR\x06chunks\x12\x12\n" +
-	"\x04next\x18\x02 \x01(\rR\x04next\"s\n" +
+	"\x04next\x18\x02 \x01(\rR\x04next\"\xb5\x01\n" +
 	"\x0fListLostRequest\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x14\n" +
-	"\x05first\x18\x04 \x01(\rR\x05first\"W\n" +
+	"\x05first\x18\x04 \x01(\rR\x05first\x12\x16\n" +
+	"\x06chunks\x18\x05 \x03(\rR\x06chunks\x12\x12\n" +
+	"\x04fill\x18\x06 \x01(\x04R\x04fill\x12\x14\n" +
+	"\x05paced\x18\a \x01(\bR\x05paced\"W\n" +
 	"\rListLostReply\x122\n" +
 	"\x04lost\x18\x01 \x03(\v2\x1e.ashlar.chunk.v1.ChangedBlocksR\x04lost\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\rR\x04next\"5\n" +

@@ -49,7 +49,8 @@ type VersionsClient interface {
 	InspectCopyset(ctx context.Context, in *InspectCopysetRequest, opts ...grpc.CallOption) (*InspectCopysetReply, error)
 	// ListChunks returns the chunks in which a volume or its versions have blocks of their own. Only the leader responds.
 	ListChunks(ctx context.Context, in *ListChunksRequest, opts ...grpc.CallOption) (*ListChunksReply, error)
-	// ListLost returns the lost blocks of a volume or a version, for some chunks. Only the leader responds.
+	// ListLost returns the lost blocks of a volume or a version, for some chunks. Unfilled blocks count as lost. Only the
+	// leader responds.
 	ListLost(ctx context.Context, in *ListLostRequest, opts ...grpc.CallOption) (*ListLostReply, error)
 	// Pace reports how busy hosts keep this chunkserver, so that backups, restores, exports and imports can leave time to
 	// them. It responds immediately.
@@ -152,7 +153,8 @@ type VersionsServer interface {
 	InspectCopyset(context.Context, *InspectCopysetRequest) (*InspectCopysetReply, error)
 	// ListChunks returns the chunks in which a volume or its versions have blocks of their own. Only the leader responds.
 	ListChunks(context.Context, *ListChunksRequest) (*ListChunksReply, error)
-	// ListLost returns the lost blocks of a volume or a version, for some chunks. Only the leader responds.
+	// ListLost returns the lost blocks of a volume or a version, for some chunks. Unfilled blocks count as lost. Only the
+	// leader responds.
 	ListLost(context.Context, *ListLostRequest) (*ListLostReply, error)
 	// Pace reports how busy hosts keep this chunkserver, so that backups, restores, exports and imports can leave time to
 	// them. It responds immediately.
