@@ -55,7 +55,7 @@ func (v *versionService) InspectCopyset(ctx context.Context, q *chunkv1.InspectC
 	for _, info := range volumes {
 		m := &chunkv1.VolumeInCopyset{
 			Volume: uint64(info.ID), AccessGeneration: uint64(info.Access), Last: info.Last, Rebased: info.Rebased,
-			BaseVolume: uint64(info.Base.Volume), BaseVersion: info.Base.Version, Lost: info.Lost,
+			BaseVolume: uint64(info.Base.Volume), BaseVersion: info.Base.Version, Lost: info.Lost, Unfilled: info.Unfilled,
 			Successor: uint64(info.Successor), Exchanges: info.Exchanges,
 		}
 		if !q.GetOnly() {

@@ -181,6 +181,8 @@ type stacks struct {
 	walks map[layout.VolumeID]*content.Walk
 	// restricted means that only the places at which the walks find a leaf matter, even with a lost base.
 	restricted bool
+	// bare, if not nil, is called instead of a placeFunc for each chunk of a lost base that has no stored leaf.
+	bare func(chunk uint32)
 }
 
 // stacksOf returns the stacks for two versions and their bases, starting at chunk first.

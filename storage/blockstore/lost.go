@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"math/bits"
+	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
@@ -11,6 +12,9 @@ import (
 // lostStepLeaves is the number of leaves after which a step over a lost base ends. Most of them are not stored, and cost
 // no I/O.
 const lostStepLeaves = 64 * stepLeaves
+
+// bareLeaves is what a chunk that is passed to stacks.bare counts for in such a step.
+const bareLeaves = 4
 
 // TakeLost adds a version n in which all blocks are lost. base must be a layout.LostVersionBase, and n valid for Take.
 // The version shares nothing with the current content, and Of does not list it. Owner only.
@@ -24,8 +28,24 @@ func (h History) TakeLost(v layout.VolumeID, n uint64, base layout.Base) error {
 // Lost returns the lost blocks of version n, or of the current content if n is 0. The steps are as for Diff. The result
 // includes the chunks that the volume has in other copysets.
 func (h History) Lost(n uint64, first layout.ChunkID) (lost []Change, next uint32, err error) {
+	return h.LostIn(n, first, nil)
+}
+
+// LostIn is Lost for the given chunks only, which are in ascending order. If there are none, it covers all.
+func (h History) LostIn(n uint64, first layout.ChunkID, chunks []uint32) (lost []Change, next uint32, err error) {
 	if n == 0 {
 		n = extent.Now
+	}
+	limit := anyChunk
+	if len(chunks) > 0 {
+		limit.most = min(chunks[len(chunks)-1], NoChunk-1) + 1
+	}
+	if first.Index >= limit.most {
+		return nil, NoChunk, nil
+	}
+	wanted := func(chunk uint32) bool {
+		_, found := slices.BinarySearch(chunks, chunk)
+		return found || len(chunks) == 0
 	}
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
 		bases, err := m.Bases(layout.Base{Volume: first.Volume, Version: n})
@@ -35,14 +55,53 @@ func (h History) Lost(n uint64, first layout.ChunkID) (lost []Change, next uint3
 			return func() error { return err }
 		}
 		s := stacksOf(m, nil, bases, first.Index)
+		s.bare = func(chunk uint32) {
+			if blocks := s.loss[1].LostBlocks(chunk); blocks > 0 && wanted(chunk) {
+				lost = append(lost, Change{Chunk: chunk, Length: blocks * layout.BlockSize, Allocated: true, Lost: true})
+			}
+		}
 		return func() (err error) {
-			next, err = eachPlace(s, first.Index, anyChunk, func(at extent.LeafID, _, l *extent.Leaf) {
-				lost = appendChanges(lost, at, l.Lost(), l)
+			next, err = eachPlace(s, first.Index, limit, func(at extent.LeafID, _, l *extent.Leaf) {
+				if wanted(at.Chunk.Index) {
+					lost = appendChanges(lost, at, l.Lost(), l)
+				}
 			})
 			return err
 		}
 	})
+	if next >= limit.most {
+		next = NoChunk
+	}
 	return lost, next, err
+}
+
+// LostRuns returns the lost blocks of a range of whole blocks of the current content, in order.
+func (c *Copyset) LostRuns(ch layout.ChunkID, off, length uint32) (runs []layout.Run, err error) {
+	sp, err := extent.NewSpan(off, int(length))
+	if err != nil {
+		return nil, err
+	}
+	var ents [extent.LeafBlocks]extent.Entry
+	for first, end := sp.First, sp.First+sp.N; first < end; {
+		part := ents[:min(end-first, extent.LeafBlocks-first%extent.LeafBlocks)]
+		slot, err := c.content.Lookup(ch, first, part)
+		if err != nil {
+			return nil, err
+		}
+		c.content.Unpin(slot)
+		for _, e := range part {
+			at := first * layout.BlockSize
+			first++
+			switch k := len(runs) - 1; {
+			case !e.Lost:
+			case k >= 0 && runs[k].Offset+runs[k].Length == at:
+				runs[k].Length += layout.BlockSize
+			default:
+				runs = append(runs, layout.Run{Offset: at, Length: layout.BlockSize, Allocated: true})
+			}
+		}
+	}
+	return runs, nil
 }
 
 // eachLosablePlace is the second half of eachPlace for stacks with a lost base: it also visits the places that these
@@ -59,6 +118,11 @@ func eachLosablePlace(s *stacks, places map[extent.LeafID]*[2]extent.Leaf, first
 	for chunk, leaves := first, uint32(0); chunk < end; chunk++ {
 		if leaves >= lostStepLeaves && chunk >= least {
 			return chunk
+		}
+		if s.bare != nil && stored[chunk] == 0 {
+			s.bare(chunk)
+			leaves += bareLeaves
+			continue
 		}
 		n := max((max(a.LostBlocks(chunk), b.LostBlocks(chunk))+extent.LeafBlocks-1)/extent.LeafBlocks, stored[chunk])
 		for i := range n {

@@ -62,7 +62,7 @@ func chargeOf(r *chunkwire.Request) charge {
 	switch r.Op {
 	case chunkwire.Read:
 		return charge{fair.Cost(int(r.Length)), large(r)}
-	case chunkwire.Write, chunkwire.CompareAndWrite, chunkwire.Discard, chunkwire.WriteZeroes, chunkwire.Allocation:
+	case chunkwire.Write, chunkwire.CompareAndWrite, chunkwire.Discard, chunkwire.WriteZeroes, chunkwire.Allocation, chunkwire.Supply:
 		return charge{fair.Cost(len(r.Data)), large(r)}
 	}
 	return charge{}
@@ -274,7 +274,7 @@ func (f *flow) done(c *Call, result *chunkwire.Result) {
 		if result.Shared {
 			f.router.sharing.note(now)
 		}
-		if op := c.Request.Op; result.Status == chunkwire.OK && (op == chunkwire.Read || op == chunkwire.Write) {
+		if op := c.Request.Op; result.Status == chunkwire.OK && (op == chunkwire.Read || op == chunkwire.Write || op == chunkwire.Supply) {
 			f.mu.window.Done(sizeOf(c), t.sent, now, f.router.sharing.active(now))
 		}
 	}

@@ -126,11 +126,11 @@ func (r *Request) LendTo(f *stream.Frame, size int) *stream.Loan {
 	return r.encode(f, size, r.Lent() > 0)
 }
 
-// blocks returns the offset and the length of the whole blocks in the data of a write.
+// blocks returns the offset and the length of the whole blocks in the data of a write or a supply.
 func (r *Request) blocks() (at, n int) {
 	at = int(-r.Offset % layout.BlockSize)
 	n = len(r.CRCs) * layout.BlockSize
-	if r.Op != Write || at+n > len(r.Data) {
+	if r.Op != Write && r.Op != Supply || at+n > len(r.Data) {
 		return 0, 0
 	}
 	return at, n

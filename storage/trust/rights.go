@@ -326,7 +326,7 @@ var operations = map[chunkv1.Op]Right{
 	chunkv1.Op_OP_PAUSE:             metaservers,
 	chunkv1.Op_OP_SEAL:              metaservers,
 	chunkv1.Op_OP_DESCRIBE:          metaservers,
-	chunkv1.Op_OP_SUPPLY:            workers,
+	chunkv1.Op_OP_SUPPLY:            readers,
 	chunkv1.Op_OP_CONFIRM_LEADER:    writers,
 	chunkv1.Op_OP_FIND_CHUNKS:       writers,
 }

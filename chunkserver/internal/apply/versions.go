@@ -46,6 +46,30 @@ func (v versions) Fill(ch layout.ChunkID, off, length uint32) error {
 	return v.d.noteDamage(v.d.cs.History().FillSince(ch, off, length, max(v.d.loadedAt, v.d.rebasedAt[ch.Volume])), false)
 }
 
+// Supply implements copyset.Versions. A sideloaded payload is adopted if all its blocks are needed, and otherwise copied.
+func (v versions) Supply(ch layout.ChunkID, off, length uint32, data []byte, crcs []uint32) error {
+	cs := v.d.cs
+	runs, err := cs.LostRuns(ch, off, length)
+	if err != nil {
+		return err
+	}
+	for _, r := range runs {
+		from, to := r.Offset-off, r.Offset-off+r.Length
+		switch {
+		case len(data) == 0:
+			err = cs.Discard(ch, r.Offset, r.Length)
+		case r.Length == length:
+			err = v.d.Write(ch, off, data, crcs)
+		default:
+			err = cs.Write(ch, r.Offset, data[from:to], crcs[from/layout.BlockSize:to/layout.BlockSize])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Detach implements copyset.Versions.
 func (v versions) Detach(id layout.VolumeID) { v.d.cs.History().Detach(id) }
 

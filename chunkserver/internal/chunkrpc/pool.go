@@ -70,7 +70,7 @@ func (s *Stats) count(r *chunkwire.Request) {
 	case chunkwire.Read:
 		s.Reads.Add(1)
 		s.ReadBytes.Add(uint64(r.Length))
-	case chunkwire.Write:
+	case chunkwire.Write, chunkwire.Supply:
 		s.Writes.Add(1)
 		s.WrittenBytes.Add(uint64(len(r.Data)))
 	default:

@@ -172,6 +172,8 @@ func op(o chunkwire.Op) (copyset.Op, bool) {
 		return copyset.OpSeal, true
 	case chunkwire.Describe:
 		return copyset.OpDescribe, true
+	case chunkwire.Supply:
+		return copyset.OpSupply, true
 	}
 	return 0, false
 }
@@ -189,6 +191,14 @@ func command(c *copyset.Command, r *chunkwire.Request) error {
 	switch o {
 	case copyset.OpWrite:
 		c.CRCs = r.CRCs
+		if err := verify(c, r.Data, c.CRCs); err != nil {
+			return err
+		}
+	case copyset.OpSupply:
+		c.CRCs = r.CRCs
+		if len(r.Data) == 0 {
+			break
+		}
 		if err := verify(c, r.Data, c.CRCs); err != nil {
 			return err
 		}
@@ -331,6 +341,9 @@ func outcome(p *chunkwire.Response, o *copyset.Outcome) {
 	case copyset.Lost:
 		p.Status = chunkwire.Checksum
 		p.Message = "the block was lost in a salvage"
+	case copyset.Unfilled:
+		p.Status = chunkwire.Unfilled
+		p.Cut = o.Cut
 	case copyset.Closed:
 		p.Status = chunkwire.Busy
 		p.Message = "the copyset is being salvaged"

@@ -16,7 +16,7 @@ type sharing struct {
 
 // note records a request.
 func (s *sharing) note(r *chunkwire.Request) {
-	if r.Op != chunkwire.Read && r.Op != chunkwire.Write && r.Op != chunkwire.CompareAndWrite {
+	if r.Op != chunkwire.Read && r.Op != chunkwire.Write && r.Op != chunkwire.CompareAndWrite && r.Op != chunkwire.Supply {
 		return
 	}
 	if id := uint64(r.Chunk.Volume); s.volume.Load() != id && s.volume.Swap(id) != 0 {

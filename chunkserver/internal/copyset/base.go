@@ -26,14 +26,17 @@ import (
 // fillMax limits the range of one OpFill, in bytes.
 const fillMax = 1 << 20
 
-// IsBaseOp reports whether the op belongs to clones and rollbacks, or is OpLose. Such commands have no fences.
-func (o Op) IsBaseOp() bool { return o >= OpRebase && o <= OpLose }
+// baseBytes is the length of a base in a payload.
+const baseBytes = 16
 
-// validateBase is Validate for these ops.
+// IsBaseOp reports whether the op belongs to clones and rollbacks, or is OpLose or OpSupply. Such commands have no fences.
+func (o Op) IsBaseOp() bool { return o >= OpRebase && o <= OpLose || o == OpSupply }
+
+// validateBase is Validate for these ops, except OpSupply.
 func (c *Command) validateBase() error {
 	payload := 0
 	if c.Op == OpRebase || c.Op == OpLose {
-		payload = 16
+		payload = baseBytes
 	}
 	switch {
 	case c.Chunk.Volume == 0 || len(c.Payload) != payload || len(c.CRCs) != 0:
@@ -68,6 +71,8 @@ func (s *State) runBase(c *Command, d Data) (Outcome, error) {
 		now = v.cuts
 	}
 	switch replaces := c.Op == OpRebase || c.Op == OpLose; {
+	case c.Op == OpSupply:
+		return supply(c, &now, d)
 	case c.Op == OpLose && c.base().OfLostVersion():
 		return s.loseVersion(id, n, c.base(), d)
 	case replaces && n > now.rebased:
@@ -75,18 +80,22 @@ func (s *State) runBase(c *Command, d Data) (Outcome, error) {
 		if b := s.volumes[base.Volume]; c.Op == OpRebase && base.Is() && (b == nil || b.cuts.find(base.Version) < 0) {
 			return Outcome{Code: StaleCut}, nil
 		}
-		if v := s.volumes[id]; c.Op == OpRebase && v.sealed() {
+		if v := s.volumes[id]; (c.Op == OpRebase || base.Unfilled()) && v.sealed() {
 			return Outcome{Code: Held, Cut: v.seal.number}, nil
 		}
 		if now.last >= ^uint64(0)-1 {
 			return Outcome{Code: Invalid}, nil
 		}
 		return Outcome{Code: OK}, s.rebase(id, n, base, d)
-	case replaces || !isVersion(now.base):
+	case replaces, !isVersion(now.base) && (c.Op == OpFill || !now.base.Unfilled()):
 	case c.Op == OpFill:
 		return Outcome{Code: OK}, d.Versions().Fill(c.Chunk, c.Offset, c.Length)
 	case n != now.rebased:
 		return Outcome{Code: StaleCut, Cut: now.rebased}, nil
+	case now.base.Unfilled():
+		d.Versions().Detach(id)
+		s.volumes[id].cuts.base = layout.Base{}
+		s.stale[id] = struct{}{}
 	default:
 		d.Versions().Detach(id)
 		s.volumes[id].cuts.base = s.lossOf(now.base)
@@ -112,6 +121,7 @@ func (s *State) rebase(id layout.VolumeID, n uint64, base layout.Base, d Data) e
 	v.cuts.last = free
 	v.cuts.rebased = n
 	v.cuts.base = base
+	s.stale[id] = struct{}{}
 	s.bytes -= v.bytes
 	v.exchanges = nil
 	v.bytes = 0 // their blocks have changed

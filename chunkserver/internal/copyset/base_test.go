@@ -41,6 +41,12 @@ func baseCommand(line string) *Command {
 	case "lose":
 		c.Op = OpLose
 		c.Payload = cut.Base(layout.LostBase(oneBlock))
+	case "begin":
+		c.Op = OpLose
+		c.Payload = cut.Base(layout.UnfilledBase(oneBlock))
+	case "supply":
+		c.Op = OpSupply
+		c.Length = layout.BlockSize
 	case "miss":
 		c.Op = OpLose
 		c.Payload = cut.Base(layout.LostVersionBase(oneBlock))
@@ -88,6 +94,20 @@ func TestBases(t *testing.T) {
 			"rebase 2 6 1 5: OK; rebase 2 as 6 to 1@5; 1@5", "drop 1 5: OK; ; 1@5", "detach 2 6: OK; detach 2; ", "detach 2 6: OK; ; ",
 			"lose 2 6: OK; ; ", "delete 2: OK; ; ", "lose 2 9: STALE_ACCESS; ; ", "lose 1: INVALID; ; ",
 		},
+		"a supply needs its own fill": {
+			"supply 1 4: STALE_CUT; ; ", "begin 1 4: OK; rebase 1 as 4 to lost; ", "begin 1 4: OK; ; ", "supply 1 4: OK; supply 1; ",
+			"fill 1: OK; ; ", "supply 1 3: STALE_CUT; ; ", "begin 1 6: OK; rebase 1 as 6 to lost; ", "supply 1 4: STALE_CUT; ; ",
+			"detach 1 4: STALE_CUT; ; ", "detach 1 6: OK; detach 1; ", "detach 1 6: OK; ; ", "begin 1 6: OK; ; ", "supply 1 6: OK; ; ",
+			"supply 1: INVALID; ; ", "delete 1: OK; ; ", "supply 1 6: STALE_ACCESS; ; ",
+		},
+		"what a salvage has lost is never supplied": {
+			"lose 1 4: OK; rebase 1 as 4 to lost; ", "begin 1 4: OK; ; ", "supply 1 4: OK; ; ", "detach 1 4: OK; ; ",
+		},
+		"a version of a fill has lost blocks": {
+			"begin 1 4: OK; rebase 1 as 4 to lost; ", "hold 1 5: OK; ; 1@5", "rebase 1 6 1 5: OK; rebase 1 as 6 to 1@5; 1@5",
+			"supply 1 6: OK; ; 1@5", "detach 1 6: OK; detach 1; 1@5", "supply 1 6: OK; ; 1@5", "detach 1 6: OK; ; 1@5",
+		},
+		"a fill respects a seal": {"pause 1 7: OK; ; 1@7", "seal 1 7: OK; ; 1@7", "begin 1 8: HELD; ; 1@7"},
 		"a lost version is a version": {
 			"hold 1 3: OK; ; 1@3", "miss 1 5: OK; ; 1@5", "miss 1 5: OK; ; 1@5", "miss 1 4: STALE_CUT; ; 1@5",
 			"rebase 2 6 1 5: OK; rebase 2 as 6 to 1@5; 1@5", "drop 1 5: OK; ; 1@5", "delete 2: OK; ; ", "miss 1 5: STALE_CUT; ; ",

@@ -14,7 +14,7 @@ import (
 
 // Versions of the encoding. blobVersion is for a state without exchanges.
 // blobExchanges adds exchanges, blobCuts volumes that were in a cut, blobBases volumes that got a base, blobMoves
-// temporary versions and seals, and blobDescriptions the descriptions of volumes.
+// temporary versions and seals, blobDescriptions the descriptions of volumes, and blobFills unfilled bases.
 const (
 	blobVersion      = 1
 	blobExchanges    = 2
@@ -22,6 +22,7 @@ const (
 	blobBases        = 4
 	blobMoves        = 5
 	blobDescriptions = 6
+	blobFills        = 7
 )
 
 // Flags that are added to the version: blobSalvaged if the copyset was ever salvaged, and blobPair unless its Pair
@@ -39,7 +40,7 @@ var errBlob = errors.New("copyset: malformed state")
 // Marshal returns the state as checkpoints and raft snapshots carry it. Equal states have equal encodings. v is an
 // unsigned varint; lists are preceded by their length and sorted by their first field.
 //
-//	version:1 (1 to 6)
+//	version:1 (1 to 7)
 //	index:v term:v
 //	configuration version:v  voters[v] learners[v] outgoing[v] learners next[v]  auto leave:1
 //	peers[ peer:v chunkserver:v ]
@@ -51,8 +52,8 @@ var errBlob = errors.New("copyset: malformed state")
 //	         from version 3 on: last cut:v versions[ number:v index:v (from version 4 on: base dropped:1) ] the newest is held:1
 //	         from version 4 on: base  number of the last rebase:v
 //	         from version 5 on: temporary:1 for each version  number of the seal:v successor:v
-//	         version 6: bytes of the description:v (unless 0: epoch:v generation:v description) ]
-//	base: volume:v version:v, which may be a lost base
+//	         from version 6 on: bytes of the description:v (unless 0: epoch:v generation:v description) ]
+//	base: volume:v version:v, which may be a lost base, and in version 7 an unfilled one
 //	if the version has blobSalvaged: number of the salvage:v term:v closed:1
 //	if it has blobPair: active:1 number of the takeover:v alone since:v token:v
 //	CRC32C:4, little endian, of all bytes before it
@@ -101,10 +102,12 @@ func versionFor(volumes map[layout.VolumeID]*volume) byte {
 	least := byte(blobVersion)
 	for _, v := range volumes {
 		switch {
+		case v.cuts.base.Unfilled():
+			return blobFills
 		case len(v.description.data) > 0:
-			return blobDescriptions
+			least = blobDescriptions
 		case v.moving():
-			least = blobMoves
+			least = max(least, blobMoves)
 		case v.cuts.rebased != 0 || slices.ContainsFunc(v.cuts.versions, version.lost):
 			least = max(least, blobBases)
 		case v.cuts.last != 0:
@@ -173,7 +176,7 @@ func (ini *initiator) marshal(b *encoder) {
 // Unmarshal parses the output of Marshal. It does not retain b. It returns ErrVersion if a newer release wrote the
 // state.
 func Unmarshal(b []byte) (*State, error) {
-	if len(b) > 0 && (b[0]&^blobFlags < blobVersion || b[0]&^blobFlags > blobDescriptions) {
+	if len(b) > 0 && (b[0]&^blobFlags < blobVersion || b[0]&^blobFlags > blobFills) {
 		return nil, fmt.Errorf("%w: state %d", ErrVersion, b[0])
 	}
 	if len(b) < 5 || layout.CRC(b[:len(b)-4]) != binary.LittleEndian.Uint32(b[len(b)-4:]) {

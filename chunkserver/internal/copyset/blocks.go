@@ -11,7 +11,7 @@ import (
 // ErrDamaged means that the blocks of an entry do not match the checksums in it.
 var ErrDamaged = errors.New("copyset: the blocks of an entry do not match their checksums")
 
-// EntryBlocks returns the whole blocks that a write entry carries with checksums, and their offset in data. Other
+// EntryBlocks returns the whole blocks that a write or a supply carries with checksums, and their offset in data. Other
 // entries have none. VerifyEntry checks these blocks, so they need no other checksum.
 func EntryBlocks(data []byte) (blocks []byte, at int) {
 	blocks, _, at = entryBlocks(data)
@@ -32,7 +32,7 @@ func VerifyEntry(data []byte) error {
 
 func entryBlocks(data []byte) (blocks, crcs []byte, at int) {
 	le := binary.LittleEndian
-	if len(data) < commandHeader || data[0] != commandVersion || Op(data[1]) != OpWrite || le.Uint16(data[2:]) != 0 {
+	if len(data) < commandHeader || data[0] != commandVersion || !Op(data[1]).CarriesBlocks() || le.Uint16(data[2:]) != 0 {
 		return nil, nil, 0
 	}
 	n, p := uint64(le.Uint32(data[88:])), uint64(le.Uint32(data[92:]))

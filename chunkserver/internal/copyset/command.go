@@ -42,10 +42,15 @@ const (
 	OpSeal  Op = 23
 	// OpDescribe stores the description of a volume (description.go).
 	OpDescribe Op = 24
+	// OpSupply gives unfilled blocks their content (unfilled.go).
+	OpSupply Op = 25
 )
 
 // Mutates reports whether the op changes data on behalf of an initiator.
 func (o Op) Mutates() bool { return o >= OpWrite && o <= OpCompareAndWrite }
+
+// CarriesBlocks reports whether the op's payload, if it has one, is data for its range.
+func (o Op) CarriesBlocks() bool { return o == OpWrite || o == OpSupply }
 
 // Limits of a command.
 const (
@@ -63,6 +68,8 @@ const (
 	commandVersion = 1
 	commandHeader  = 96
 	flagExact      = 1
+	// flagUnfilled makes a release without fills stop at their OpLose, which it would otherwise skip as invalid.
+	flagUnfilled = 2
 )
 
 // ErrVersion means that an entry was written by a newer release. The replica cannot continue until it is upgraded.
@@ -120,6 +127,9 @@ func (c *Command) Validate() error {
 	}
 	if c.Op.IsCutOp() {
 		return c.validateCut()
+	}
+	if c.Op == OpSupply {
+		return c.validateSupply()
 	}
 	if c.Op.IsBaseOp() {
 		return c.validateBase()
@@ -198,6 +208,9 @@ func (c *Command) AppendHead(dst []byte) []byte {
 	if c.Exact {
 		le.PutUint16(h[2:], flagExact)
 	}
+	if c.startsFill() {
+		le.PutUint16(h[2:], flagUnfilled)
+	}
 	le.PutUint32(h[4:], c.Chunk.Index)
 	le.PutUint64(h[8:], uint64(c.Chunk.Volume))
 	le.PutUint64(h[16:], uint64(c.Initiator))
@@ -227,9 +240,9 @@ func IsWrite(data []byte) bool {
 // Header returns the start of an encoded command: all fields but the checksums and the payload.
 func Header(data []byte) []byte { return data[:commandHeader] }
 
-// RangeOf returns the bytes that an entry's data changes for an initiator, without decoding or validating the rest.
+// RangeOf returns the bytes that an entry's data changes for an initiator or a fill, without decoding or validating the rest.
 func RangeOf(data []byte) (ch layout.ChunkID, off, n uint32, ok bool) {
-	if len(data) < commandHeader || data[0] != commandVersion || !Op(data[1]).Mutates() {
+	if len(data) < commandHeader || data[0] != commandVersion || !Op(data[1]).Mutates() && Op(data[1]) != OpSupply {
 		return ch, 0, 0, false
 	}
 	le := binary.LittleEndian
@@ -254,6 +267,17 @@ func MayChange(data []byte, ch layout.ChunkID, off, n uint32) bool {
 	return volume == ch.Volume && (op == OpDeleteVolume || op.IsBaseOp() && op != OpFill)
 }
 
+// flagsOf returns the flags that a command may have.
+func flagsOf(op Op) uint16 {
+	switch op {
+	case OpCompareAndWrite, OpRaise:
+		return flagExact
+	case OpLose:
+		return flagUnfilled
+	}
+	return 0
+}
+
 // Decode parses an entry's data into c. The payload aliases data. crcs is scratch space for the checksums and may be
 // nil. Decode returns ErrVersion for an entry from a newer release; any other error is the same on every replica.
 func (c *Command) Decode(data []byte, crcs []uint32) error {
@@ -268,7 +292,7 @@ func (c *Command) Decode(data []byte, crcs []uint32) error {
 	}
 	le := binary.LittleEndian
 	flags := le.Uint16(data[2:])
-	if flags&^flagExact != 0 || flags != 0 && Op(data[1]) != OpCompareAndWrite && Op(data[1]) != OpRaise {
+	if flags&^flagsOf(Op(data[1])) != 0 {
 		return fmt.Errorf("%w: flags %#x", ErrVersion, flags)
 	}
 	*c = Command{
@@ -303,7 +327,7 @@ func (c *Command) Decode(data []byte, crcs []uint32) error {
 	}
 	switch c.Op {
 	case OpWrite, OpDiscard, OpWriteZeroes, OpCompareAndWrite, OpRaise, OpRaiseAccess, OpDeleteVolume, OpDigest, OpOpen:
-	case OpHold, OpKeep, OpDrop, OpAbandon, OpRebase, OpDetach, OpFill, OpLose, OpPause, OpSeal, OpDescribe:
+	case OpHold, OpKeep, OpDrop, OpAbandon, OpRebase, OpDetach, OpFill, OpLose, OpPause, OpSeal, OpDescribe, OpSupply:
 	default:
 		return fmt.Errorf("%w: op %d", ErrVersion, data[1])
 	}

@@ -130,7 +130,7 @@ func (s *State) hold(n uint64, ids []layout.VolumeID, index uint64, d Data) (Out
 		s.endHold(id, d)
 		v := s.volume(id)
 		v.cuts.last = n
-		v.cuts.versions = append(v.cuts.versions, version{number: n, index: index, base: v.cuts.base})
+		v.cuts.versions = append(v.cuts.versions, version{number: n, index: index, base: v.cuts.base.OfVersion()})
 		s.users.add(v.cuts.base)
 		s.bytes += versionBytes
 		s.holds[id] = n

@@ -133,6 +133,10 @@ func (m *mem) Fill(ch layout.ChunkID, _, _ uint32) error {
 	return m.note(fmt.Sprint("fill ", ch.Volume))
 }
 
+func (m *mem) Supply(ch layout.ChunkID, _, _ uint32, _ []byte, _ []uint32) error {
+	return m.note(fmt.Sprint("supply ", ch.Volume))
+}
+
 func (m *mem) Detach(v layout.VolumeID) { m.calls = append(m.calls, fmt.Sprint("detach ", v)) }
 
 func (m *mem) note(call string) error {

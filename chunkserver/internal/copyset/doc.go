@@ -9,7 +9,8 @@
 //
 //	 0  1  version, 1
 //	 1  1  op
-//	 2  2  flags: 1 on a compare and write that is exact, see exchange, and on a raise that acknowledges one
+//	 2  2  flags: 1 on a compare and write that is exact, see exchange, and on a raise that acknowledges one;
+//	       2 on an OpLose with an unfilled base
 //	 4  4  chunk
 //	 8  8  volume
 //	16  8  initiator

@@ -14,8 +14,10 @@ type VolumeInfo struct {
 	// Last is the highest number of a version that was taken or dropped. Rebased is the number of the last OpRebase.
 	Last, Rebased uint64
 	// Base is zero for a lost base. Lost means that the chain of bases ends in one.
-	Base     layout.Base
-	Lost     bool
+	Base layout.Base
+	Lost bool
+	// Unfilled means that the base is that of the fill Rebased. It does not count as Lost.
+	Unfilled bool
 	Versions []VersionInfo
 	// Successor is the copy that the volume's seal names, or 0.
 	Successor layout.VolumeID
@@ -56,6 +58,7 @@ func (s *State) Inspect(first layout.VolumeID, limit int) (out []VolumeInfo, nex
 			info.Exchanges = append(info.Exchanges, v.exchanges[i].id())
 		}
 		info.Base, info.Lost = s.describe(v.cuts.base)
+		info.Unfilled = v.cuts.base.Unfilled()
 		for _, x := range v.cuts.versions {
 			one := VersionInfo{Number: x.number, Kept: !x.dropped && s.holds[id] != x.number, Missed: x.lost(), Temporary: x.temporary}
 			one.Base, one.Lost = s.describe(x.base)
@@ -70,7 +73,7 @@ func (s *State) Inspect(first layout.VolumeID, limit int) (out []VolumeInfo, nex
 // describe returns the version that a base names, if any, and whether its chain ends in a lost base.
 func (s *State) describe(b layout.Base) (version layout.Base, lost bool) {
 	if b.Lost() {
-		return layout.Base{}, true
+		return layout.Base{}, !b.Unfilled()
 	}
 	return b, s.lossOf(b).Is()
 }

@@ -16,7 +16,7 @@ import (
 //  1. A lost block stays lost until a command replaces all of it. A command that needs its old content gets Lost and has
 //     no effect, so no sector becomes zero by accident.
 //  2. A lost version is an ordinary version to all other ops: it can be kept, dropped and used as a base.
-//  3. OpDetach keeps the lost base at the end of a chain.
+//  3. OpDetach keeps the lost base at the end of a chain, unless it is unfilled (unfilled.go).
 
 // ErrLost is returned by Data if a command needs the content of a lost block. All replicas get it for the same entry.
 var ErrLost = errors.New("copyset: the block is lost")

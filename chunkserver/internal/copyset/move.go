@@ -114,7 +114,7 @@ func (s *State) endHold(id layout.VolumeID, d Data) {
 func (v *volume) refuseSealed(c *Command) Outcome {
 	if ini := v.initiators[c.Initiator]; ini != nil {
 		if out, done := ini.known(c); done {
-			return out
+			return v.withFill(out)
 		}
 	}
 	return Outcome{Code: Sealed}

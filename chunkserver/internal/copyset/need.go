@@ -12,6 +12,8 @@ func (c *Command) Need() int64 {
 	switch c.Op {
 	case OpWrite, OpCompareAndWrite, OpFill:
 		return touched(c.Offset, c.Length)
+	case OpSupply:
+		return int64(len(c.Payload))
 	case OpWriteZeroes: // whole blocks are deallocated
 		return touched(c.Offset, c.Length) - int64(WholeBlocks(c.Offset, c.Length))*layout.BlockSize
 	}
@@ -19,7 +21,12 @@ func (c *Command) Need() int64 {
 }
 
 // PayloadNeed is like Command.Need for an encoded command, but counts only data that the entry itself carries.
-func PayloadNeed(data []byte) int64 { return needOf(data, OpWrite) + needOf(data, OpCompareAndWrite) }
+func PayloadNeed(data []byte) int64 {
+	if n := needOf(data, OpSupply); n > 0 {
+		return min(n, int64(binary.LittleEndian.Uint32(data[92:]))) // zeroes have no payload
+	}
+	return needOf(data, OpWrite) + needOf(data, OpCompareAndWrite)
+}
 
 // FillNeed is like PayloadNeed for a fill, which copies its data when it is applied.
 func FillNeed(data []byte) int64 { return needOf(data, OpFill) }

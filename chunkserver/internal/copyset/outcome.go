@@ -27,7 +27,7 @@ const (
 	// Held: the cut Outcome.Cut holds the volume. The mutation had no effect and may be retried.
 	Held Code = 7
 	// StaleCut: a HOLD has a number up to Outcome.Cut, all of which are used; a KEEP or a SEAL found that the hold had not
-	// lasted; the base of an OpRebase does not exist; or an OpDetach is not for the last OpRebase, Outcome.Cut.
+	// lasted; the base of an OpRebase does not exist; or an OpDetach or OpSupply is not for the last OpRebase, Outcome.Cut.
 	// An OpOpen gets it if it is not for the last salvage, Outcome.Cut.
 	StaleCut Code = 8
 	// Closed: the copyset is being salvaged. The command had no effect and may be retried.
@@ -36,6 +36,8 @@ const (
 	Lost Code = 10
 	// Sealed: the volume is sealed, and has no outcome for the command. The command had no effect.
 	Sealed Code = 11
+	// Unfilled is like Lost, for a block of the fill Outcome.Cut. The command may be repeated with another sequence number.
+	Unfilled Code = 12
 )
 
 // String names the code as the data protocol does.
@@ -63,6 +65,8 @@ func (c Code) String() string {
 		return "LOST"
 	case Sealed:
 		return "SEALED"
+	case Unfilled:
+		return "UNFILLED"
 	}
 	return fmt.Sprintf("code %d", uint8(c))
 }

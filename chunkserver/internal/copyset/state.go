@@ -32,7 +32,9 @@ type Versions interface {
 	Rebase(v layout.VolumeID, n uint64, base layout.Base) error
 	// Fill copies the inherited blocks of a range into the volume. After an error some may be copied.
 	Fill(ch layout.ChunkID, off, length uint32) error
-	// Detach removes the bases of a volume's content, except for a lost one.
+	// Supply writes those blocks of a range that are lost, or zeroes them if data is empty. After an error some may be done.
+	Supply(ch layout.ChunkID, off, length uint32, data []byte, crcs []uint32) error
+	// Detach removes the bases of a volume's content, except for a lost one that is not unfilled.
 	Detach(v layout.VolumeID)
 }
 
@@ -234,7 +236,7 @@ func (s *State) run(c *Command, index uint64, d Data) (Outcome, error) {
 				if out.Code != StaleFence {
 					s.raise(c) // the operation is an old one, its fence may be new
 				}
-				return out, nil
+				return vol.withFill(out), nil
 			}
 		}
 		if c.Access < vol.access {
@@ -358,7 +360,7 @@ func (v *volume) mutate(ini *initiator, c *Command, held uint64, d Data) (Outcom
 		}
 	}
 	if errors.Is(err, ErrLost) {
-		out = Outcome{Code: Lost}
+		out = v.missing()
 	} else if err != nil {
 		return Outcome{}, err
 	}
@@ -366,5 +368,5 @@ func (v *volume) mutate(ini *initiator, c *Command, held uint64, d Data) (Outcom
 		v.changed(c)
 	}
 	ini.win.store(c.Seq, out)
-	return out, nil
+	return v.withFill(out), nil
 }

@@ -38,6 +38,9 @@ type volumeView struct {
 	deleted bool
 	sealed  bool
 	fences  map[layout.InitiatorID]layout.Fence
+	// rebased and unfilled are the results of View.Fill.
+	rebased  uint64
+	unfilled bool
 }
 
 // Check checks an initiator's request against the fences.
@@ -88,7 +91,7 @@ func (s *State) View() *View {
 }
 
 func (v *volume) view() *volumeView {
-	vv := &volumeView{access: v.access, deleted: v.deleted, sealed: v.sealed()}
+	vv := &volumeView{access: v.access, deleted: v.deleted, sealed: v.sealed(), rebased: v.cuts.rebased, unfilled: v.cuts.base.Unfilled()}
 	vv.fences = make(map[layout.InitiatorID]layout.Fence, len(v.initiators))
 	for id, ini := range v.initiators {
 		vv.fences[id] = ini.fence

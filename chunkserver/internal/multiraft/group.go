@@ -154,7 +154,7 @@ func (g *Group) Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a
 	}
 	crcs, err := g.content.Store().Read(ch, off, dst, crcs)
 	if err != nil {
-		return crcs, storeReply(err)
+		return crcs, g.failedRead(ch.Volume, a, err)
 	}
 	return crcs, g.readable(ch.Volume, a)
 }

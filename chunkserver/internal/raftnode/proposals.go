@@ -143,7 +143,7 @@ func (n *Node) Admit(bytes int, w Waiter) *Proposal {
 func (n *Node) Propose(p *Proposal, c *copyset.Command) {
 	c.Proposer = n.peer
 	c.Proposal = p.ID
-	if c.Op == copyset.OpWrite {
+	if c.Op.CarriesBlocks() {
 		p.volume = c.Chunk.Volume
 	}
 	p.Data, p.buffer = sideload.Encode(c)

@@ -65,7 +65,7 @@ func (s *Sidecar) Tail(e *raftpb.Entry) (n int, crc uint32) {
 	if cap(c.CRCs) > cap(s.crcs) {
 		s.crcs = c.CRCs
 	}
-	if err != nil || c.Op != copyset.OpWrite || c.Length < Min || (c.Offset|c.Length)%layout.BlockSize != 0 {
+	if err != nil || !c.Op.CarriesBlocks() || len(c.Payload) < Min || (c.Offset|c.Length)%layout.BlockSize != 0 {
 		return 0, 0
 	}
 	if len(c.CRCs) == 0 { // they are computed when it is applied
@@ -78,7 +78,7 @@ func (s *Sidecar) Tail(e *raftpb.Entry) (n int, crc uint32) {
 // reading the blocks detects the damage, and another peer has a good copy.
 func Summed(data []byte) bool {
 	var c copyset.Command
-	return c.Decode(data, nil) == nil && c.Op == copyset.OpWrite && len(c.CRCs)*layout.BlockSize == len(c.Payload)
+	return c.Decode(data, nil) == nil && c.Op.CarriesBlocks() && len(c.CRCs)*layout.BlockSize == len(c.Payload)
 }
 
 // Store writes payloads to newly allocated blocks, several at a time.

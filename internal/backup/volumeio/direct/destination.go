@@ -36,11 +36,9 @@ var ErrNoSpace = errors.New("one of its disks is nearly full, and the rest is le
 // A request that has succeeded never takes effect again, because the copyset recognizes a late copy by its sequence
 // number. One that has failed may take effect until the volume's access generation is raised.
 type Destination struct {
-	c        *Cluster
-	m        *layout.Map
-	copysets []layout.CopysetID
-	grant    *metav1.WriteGrant
-	mu       struct {
+	writer
+	grant *metav1.WriteGrant
+	mu    struct {
 		sync.Mutex
 		// last is the last sequence number. open are those of the requests in flight, in ascending order.
 		last layout.Seq
@@ -60,11 +58,22 @@ func (c *Cluster) Destination(v *metav1.VolumeVersion, grant *metav1.WriteGrant)
 	case !layout.InitiatorID(grant.GetInitiator()).Bulk():
 		return nil, fmt.Errorf("%w: the initiator id %d may belong to a host", ErrInvalid, grant.GetInitiator())
 	}
-	return &Destination{c: c, m: m, copysets: m.Copysets(), grant: grant}, nil
+	d := &Destination{grant: grant}
+	d.writer = writer{c: c, m: m, copysets: m.Copysets(), mutate: d.sequence}
+	return d, nil
+}
+
+// writer splits the writes of a Destination or a Filling into requests.
+type writer struct {
+	c        *Cluster
+	m        *layout.Map
+	copysets []layout.CopysetID
+	// mutate completes and sends a write or a discard.
+	mutate func(context.Context, *chunkwire.Request) error
 }
 
 // Write implements volumeio.Destination.
-func (d *Destination) Write(ctx context.Context, offset int64, data []byte, crcs []uint32) error {
+func (d *writer) Write(ctx context.Context, offset int64, data []byte, crcs []uint32) error {
 	b := replicas.Buffer{Offset: offset, Data: data, CRCs: crcs}
 	if err := checkBuffer(d.m, b); err != nil {
 		return err
@@ -78,7 +87,7 @@ func (d *Destination) Write(ctx context.Context, offset int64, data []byte, crcs
 }
 
 // write writes an extent from its parts of b.
-func (d *Destination) write(ctx context.Context, e layout.Extent, b replicas.Buffer) error {
+func (d *writer) write(ctx context.Context, e layout.Extent, b replicas.Buffer) error {
 	parts := b.Parts(d.m, e)
 	data, crcs := parts[0].Data, parts[0].CRCs
 	if len(parts) > 1 {
@@ -88,23 +97,23 @@ func (d *Destination) write(ctx context.Context, e layout.Extent, b replicas.Buf
 			data, crcs = append(data, p.Data...), append(crcs, p.CRCs...)
 		}
 	}
-	return d.mutate(ctx, e, &chunkwire.Request{Op: chunkwire.Write, Data: data, CRCs: crcs})
+	return d.request(ctx, e, &chunkwire.Request{Op: chunkwire.Write, Data: data, CRCs: crcs})
 }
 
 // Zero implements volumeio.Destination. It takes a request for each chunk, and works on full disks.
-func (d *Destination) Zero(ctx context.Context, offset, length int64) error {
+func (d *writer) Zero(ctx context.Context, offset, length int64) error {
 	if err := checkRange(d.m, offset, length); err != nil {
 		return err
 	}
 	return d.each(ctx, replicas.Extents(d.m, offset, length, d.m.ChunkSize), func(ctx context.Context, e layout.Extent) error {
 		return d.c.replicas.Step(ctx, e.Copyset, func() error {
-			return d.mutate(ctx, e, &chunkwire.Request{Op: chunkwire.Discard})
+			return d.request(ctx, e, &chunkwire.Request{Op: chunkwire.Discard})
 		})
 	})
 }
 
 // each calls f concurrently for the extents.
-func (d *Destination) each(ctx context.Context, extents iter.Seq[layout.Extent], f func(context.Context, layout.Extent) error) error {
+func (d *writer) each(ctx context.Context, extents iter.Seq[layout.Extent], f func(context.Context, layout.Extent) error) error {
 	if err := d.c.locate(ctx, d.copysets, routesStale); err != nil {
 		return err
 	}
@@ -122,41 +131,58 @@ func (d *Destination) each(ctx context.Context, extents iter.Seq[layout.Extent],
 	return ctx.Err()
 }
 
-// mutate completes q with the extent and the grant, and sends it.
-func (d *Destination) mutate(ctx context.Context, e layout.Extent, q *chunkwire.Request) error {
+// request completes q with the extent, and sends it.
+func (d *writer) request(ctx context.Context, e layout.Extent, q *chunkwire.Request) error {
 	q.Copyset = e.Copyset
 	q.Chunk = e.Chunk
 	q.Offset = e.Offset
 	q.Length = e.Length
+	ctx, cancel := context.WithTimeoutCause(ctx, retryFor, errNoQuorum)
+	defer cancel()
+	return d.mutate(ctx, q)
+}
+
+// sequence completes q with the grant and a sequence number, and sends it.
+func (d *Destination) sequence(ctx context.Context, q *chunkwire.Request) error {
 	q.Initiator = layout.InitiatorID(d.grant.GetInitiator())
 	q.Fence.Epoch = layout.Epoch(d.grant.GetEpoch())
 	q.AccessGeneration = layout.AccessGeneration(d.grant.GetAccessGeneration())
-	ctx, cancel := context.WithTimeoutCause(ctx, retryFor, errNoQuorum)
-	defer cancel()
 	for {
 		q.Seq, q.LowWater = d.begin()
 		result, err := d.send(ctx, q)
 		d.end(q.Seq)
-		switch {
-		case err != nil:
-			return fmt.Errorf("cannot write to copyset %d, see ashlar copyset show %[1]d: %w", e.Copyset, err)
-		case result.Status == chunkwire.OK:
-			return nil
-		case result.Status == chunkwire.StaleAccess || result.Status == chunkwire.StaleFence:
-			return volumeio.ErrFenced
-		case result.Status == chunkwire.NoSpace:
-			return fmt.Errorf("cannot write to copyset %d: %w", e.Copyset, ErrNoSpace)
-		case result.Status != chunkwire.Forgotten: // otherwise too many later requests have overtaken it
-			return fmt.Errorf("copyset %d rejected a write with status %d %s", e.Copyset, result.Status, result.Message)
+		if err != nil {
+			return err
+		}
+		if result.Status != chunkwire.Forgotten { // otherwise too many later requests have overtaken it
+			return writeError(q.Copyset, &result)
 		}
 	}
+}
+
+// writeError returns the error for a copyset's final response, or nil.
+func writeError(c layout.CopysetID, result *chunkwire.Result) error {
+	switch result.Status {
+	case chunkwire.OK:
+		return nil
+	case chunkwire.StaleAccess, chunkwire.StaleFence:
+		return volumeio.ErrFenced
+	case chunkwire.NoSpace:
+		return fmt.Errorf("cannot write to copyset %d: %w", c, ErrNoSpace)
+	}
+	return fmt.Errorf("copyset %d rejected a write with status %d %s", c, result.Status, result.Message)
 }
 
 // errNoQuorum ends a write that has been retried for too long.
 var errNoQuorum = fmt.Errorf("no leader has accepted the write for %v", retryFor)
 
 // send sends a request until it gets a final response. It refreshes the copyset's route while that takes long.
-func (d *Destination) send(ctx context.Context, q *chunkwire.Request) (chunkwire.Result, error) {
+func (d *writer) send(ctx context.Context, q *chunkwire.Request) (_ chunkwire.Result, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("cannot write to copyset %d, see ashlar copyset show %[1]d: %w", q.Copyset, err)
+		}
+	}()
 	var a chunkclient.Attempt
 	d.c.router().Begin(&a, q, nil)
 	for began := time.Now(); ; {

@@ -39,11 +39,13 @@ func (c *Content) TakeLost(v layout.VolumeID, n uint64, base layout.Base) error 
 	return nil
 }
 
-// Detach removes the bases of a volume's content, except for a lost one. Owner only.
+// Detach removes the bases of a volume's content, except for a lost one that is not unfilled. Owner only.
 func (c *Content) Detach(v layout.VolumeID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if base := c.mu.Versions[v].Base; base.Is() {
+	if base := c.mu.Versions[v].Base; base.Unfilled() {
+		c.mu.Detach(v, layout.Base{})
+	} else if base.Is() {
 		all, _ := c.basesLocked(base) // the owner keeps all bases
 		c.mu.Detach(v, LossOf(all))
 	}

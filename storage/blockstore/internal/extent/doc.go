@@ -22,6 +22,7 @@
 //	versions        version:1 (1)  flags:1 (0)  last ever taken:8  number:8 of each existing version, ascending
 //	  or with bases version:1 (2)  flags:1 (0)  last:8  base  { number:8  base  end:1 } of each existing version, ascending
 //	                flags is 1 if a base is lost; the base of a lost version says so, and the version has no leaves
+//	                flags is 3 if the content's base is unfilled
 //	base            volume:8  version:8 (0: none), or a lost base (layout.LostBase)
 //	leaf            version:1 (2)  flags:1  allocated:8 (bit i: block i)  [written uvarint]  [dates]  [zeroed:8]  [born:8  shared:8]  runs…  crc:4 × allocated blocks
 //	dates           dated:8 (bit i: block i)  undated uvarint  { uvarint: (written − date) × 64 + blocks − 1 } for the dated blocks in order

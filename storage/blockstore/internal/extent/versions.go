@@ -17,8 +17,9 @@ const (
 	versionsPlain  = 1
 	versionsBased  = 2
 	versionsHeader = 2 + 8
-	// flagLost means that a base is lost.
-	flagLost = 1
+	// flagLost means that a base is lost, and flagUnfilled that the content's is also unfilled.
+	flagLost     = 1
+	flagUnfilled = 2
 	// baseLen is the length of a base in the encoding, and basedLen that of a version with its base, in bytes.
 	baseLen  = 16
 	basedLen = 8 + baseLen + 1
@@ -120,7 +121,7 @@ func (v Versions) Take(n uint64) Versions {
 	v.Last = n
 	v.Numbers = append(slices.Clone(v.Numbers), n)
 	if v.Base.Is() {
-		bases := map[uint64]layout.Base{n: v.Base}
+		bases := map[uint64]layout.Base{n: v.Base.OfVersion()}
 		maps.Copy(bases, v.Bases)
 		v.Bases = bases
 	}
@@ -164,6 +165,9 @@ func (v Versions) AppendTo(b []byte) []byte {
 	if v.Base.Lost() || slices.ContainsFunc(slices.Collect(maps.Values(v.Bases)), layout.Base.Lost) {
 		flags = flagLost
 	}
+	if v.Base.Unfilled() {
+		flags |= flagUnfilled
+	}
 	b = appendBase(le.AppendUint64(append(b, versionsBased, flags), v.Last), v.Base)
 	for _, n := range slices.Sorted(slices.Values(append(v.LostNumbers(), v.Numbers...))) {
 		end := byte(0)
@@ -189,7 +193,7 @@ func ParseVersions(b []byte) (Versions, error) {
 	each := 8
 	if len(b) >= 2 {
 		knownFormat := b[0] >= versionsPlain && b[0] <= versionsBased
-		knownFlags := b[1] == 0 || (b[1] == flagLost && b[0] == versionsBased)
+		knownFlags := b[1] == 0 || (b[1]&^flagUnfilled == flagLost && b[0] == versionsBased)
 		if !knownFormat || !knownFlags {
 			return Versions{}, &VersionError{What: "versions", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: versionsBased}
 		}
