@@ -55,6 +55,16 @@ func (h *Host) Do(cdb []byte, in int, out []byte) (Result, error) {
 	}
 }
 
+// DoInto is Do for a command whose data-in goes directly to the start of buffer. More data than fits is an error.
+func (h *Host) DoInto(cdb, buffer []byte) (Result, error) {
+	h.into = buffer
+	if buffer == nil {
+		h.into = []byte{}
+	}
+	defer func() { h.into = nil }()
+	return h.Do(cdb, len(buffer), nil)
+}
+
 // accessChanged is the unit attention ASYMMETRIC ACCESS STATE CHANGED.
 var accessChanged = Sense{0x06, 0x2a, 0x06}
 
@@ -120,7 +130,14 @@ func (h *Host) Finish(itt uint32, out []byte) (Result, error) {
 			if at := int(p.U32(40)); at != len(r.Data) {
 				return r, fmt.Errorf("data-in at offset %d after %d bytes", at, len(r.Data))
 			}
-			r.Data = append(r.Data, p.Data...)
+			switch {
+			case h.into != nil:
+				r.Data = h.into[:len(r.Data)+len(p.Data)]
+			case len(out) > 0 && len(p.Data) > 0:
+				return r, errors.New("data-in for a command that sends data")
+			default:
+				r.Data = append(r.Data, p.Data...)
+			}
 			if p.Flags()&HasStatus == 0 {
 				continue
 			}

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -18,7 +19,7 @@ import (
 // TimeoutDefault is the default timeout of each wait for the target.
 const TimeoutDefault = 5 * time.Second
 
-// dataMax is the longest data segment that Recv accepts, in bytes.
+// dataMax is the default of Conn.RecvMax.
 const dataMax = 1 << 24
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -37,9 +38,14 @@ type Conn struct {
 	CorruptHeaderDigest, CorruptDataDigest bool
 	// Timeout applies to each send and receive.
 	Timeout time.Duration
+	// RecvMax, if not 0, is the longest data segment that Recv accepts, in bytes.
+	RecvMax int
+	// AnyPadding accepts padding that is not zero.
+	AnyPadding bool
 
-	nc net.Conn
-	r  *bufio.Reader
+	nc   net.Conn
+	r    *bufio.Reader
+	into []byte // if not nil, receives the data of Data-In PDUs at their offsets
 }
 
 // Dial connects to HOST:PORT.
@@ -174,7 +180,7 @@ func (c *Conn) recv() (PDU, error) {
 		return p, err
 	}
 	n := p.DataLen()
-	if n > dataMax {
+	if n > cmp.Or(c.RecvMax, dataMax) {
 		return p, fmt.Errorf("data segment of %d bytes", n)
 	}
 	p.AHS = make([]byte, int(p.BHS[4])*4)
@@ -189,20 +195,35 @@ func (c *Conn) recv() (PDU, error) {
 	if n == 0 {
 		return p, nil
 	}
-	b := make([]byte, n+pad(n))
-	if _, err := io.ReadFull(c.r, b); err != nil {
-		return p, err
+	return p, c.recvData(&p, n)
+}
+
+// recvData receives a data segment of n bytes, with its padding and digest.
+func (c *Conn) recvData(p *PDU, n int) error {
+	switch at := int64(p.U32(40)); {
+	case c.into == nil || p.Opcode() != OpDataIn:
+		p.Data = make([]byte, n)
+	case at+int64(n) > int64(len(c.into)):
+		return fmt.Errorf("data-in of %d bytes at offset %d, where %d bytes were expected", n, at, len(c.into))
+	default:
+		p.Data = c.into[at:][:n:n]
 	}
-	p.Data = b[:n:n]
-	for _, z := range b[n:] {
-		if z != 0 {
-			return p, &PaddingError{b[n:]}
+	if _, err := io.ReadFull(c.r, p.Data); err != nil {
+		return err
+	}
+	padding := make([]byte, pad(n))
+	if _, err := io.ReadFull(c.r, padding); err != nil {
+		return err
+	}
+	for _, z := range padding {
+		if z != 0 && !c.AnyPadding {
+			return &PaddingError{padding}
 		}
 	}
 	if c.DataDigest {
-		return p, c.checkDigest("data", b)
+		return c.checkDigest("data", append(p.Data, padding...))
 	}
-	return p, nil
+	return nil
 }
 
 func (c *Conn) checkDigest(what string, b []byte) error {

@@ -1,5 +1,6 @@
 // Package wire is an iSCSI initiator that sends any PDU, valid or not, over a real socket. "ashlar selftest" uses it,
-// and so do the protocol checks of the tests (internal/testsupport/rig/initiator/checks).
+// and so do the reader of other SANs (internal/backup/san) and the protocol checks of the tests
+// (internal/testsupport/rig/initiator/checks).
 //
 // The package shares no code with the target, so an error in one codec is not hidden by the same error in the other.
 // A PDU is its 48-byte basic header segment with accessors by byte offset (RFC 7143 section 11.2.1), its additional

@@ -2,6 +2,8 @@ package wire
 
 import (
 	"context"
+	"crypto/hmac"
+	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -30,6 +32,10 @@ type Login struct {
 	// User and Secret, if not empty, offer CHAP. MutualSecret, if not empty, requires the target to authenticate
 	// itself.
 	User, Secret, MutualSecret string
+	// MutualUser, if not empty, is the name with which the target must authenticate itself.
+	MutualUser string
+	// OptionalCHAP also accepts a target that asks for no authentication, unless there is a MutualSecret.
+	OptionalCHAP bool
 	// CHAP is the algorithm; 0 is MD5. Base64 selects base64 for the response.
 	CHAP   int
 	Base64 bool
@@ -68,6 +74,19 @@ type LoginError struct {
 func (e *LoginError) Error() string {
 	return fmt.Sprintf("login refused with status %02x%02x", e.Class, e.Detail)
 }
+
+// Redirect returns the HOST[:PORT] to which the target has moved, or "" if the refusal is no redirection.
+func (e *LoginError) Redirect() string {
+	if e.Class != 1 {
+		return ""
+	}
+	v, _ := Lookup(e.Text, "TargetAddress")
+	address, _, _ := strings.Cut(v, ",")
+	return address
+}
+
+// ErrMutualCHAP means that the target did not prove that it has the mutual secret.
+var ErrMutualCHAP = errors.New("the target failed mutual authentication")
 
 // Host is a connection with the state of an initiator: sequence numbers, tags and negotiated values.
 type Host struct {
@@ -329,11 +348,24 @@ func (h *Host) Authenticate(l Login) error {
 	if algorithm == 0 {
 		algorithm = CHAPMD5
 	}
-	r, err := h.Step(0, Security, Operational, append(l.Names(), "AuthMethod=CHAP")...)
+	offer, optional := "AuthMethod=CHAP", l.OptionalCHAP && l.MutualSecret == ""
+	if optional {
+		offer += ",None"
+	}
+	r, err := h.Step(0, Security, Operational, append(l.Names(), offer)...)
 	if err != nil {
 		return err
 	}
-	if v, _ := Lookup(r.Data, "AuthMethod"); v != "CHAP" {
+	switch v, _ := Lookup(r.Data, "AuthMethod"); {
+	case v == "CHAP":
+	case v == "None" && optional:
+		if r.Flags()&Final == 0 {
+			_, err = h.Step(Final, Security, Operational)
+		}
+		return err
+	case l.MutualSecret != "":
+		return fmt.Errorf("%w: AuthMethod=%.20q where CHAP was offered", ErrMutualCHAP, v)
+	default:
 		return fmt.Errorf("AuthMethod=%q where CHAP was offered", v)
 	}
 	if r, err = h.Step(0, Security, Operational, "CHAP_A="+strconv.Itoa(algorithm)); err != nil {
@@ -348,22 +380,24 @@ func (h *Host) Authenticate(l Login) error {
 		encode = Base64
 	}
 	pairs := []string{"CHAP_N=" + l.User, "CHAP_R=" + encode(CHAPResponse(algorithm, id, l.Secret, challenge))}
+	var random [17]byte
+	_, _ = rand.Read(random[:]) // it never fails
+	id, challenge = random[0], random[1:]
 	if l.MutualSecret != "" {
-		pairs = append(pairs, "CHAP_I=7", "CHAP_C="+encode(mutualChallenge()))
+		pairs = append(pairs, "CHAP_I="+strconv.Itoa(int(id)), "CHAP_C="+encode(challenge))
 	}
 	if r, err = h.Step(Final, Security, Operational, pairs...); err != nil || l.MutualSecret == "" {
 		return err
 	}
+	// The error omits the response, with which a weak secret could be guessed.
+	name, _ := Lookup(r.Data, "CHAP_N")
 	v, _ := Lookup(r.Data, "CHAP_R")
 	got, err := Binary(v)
-	if err != nil || string(got) != string(CHAPResponse(algorithm, 7, l.MutualSecret, mutualChallenge())) {
-		return fmt.Errorf("the target failed mutual authentication: CHAP_R=%q", v)
+	if err != nil || !hmac.Equal(got, CHAPResponse(algorithm, id, l.MutualSecret, challenge)) || l.MutualUser != "" && name != l.MutualUser {
+		return ErrMutualCHAP
 	}
 	return nil
 }
-
-// mutualChallenge returns the challenge for the target. It is constant, because this initiator protects nothing.
-func mutualChallenge() []byte { return []byte("0123456789abcdef") }
 
 // Challenge reads CHAP_I and CHAP_C.
 func Challenge(text []byte) (id byte, challenge []byte, err error) {
