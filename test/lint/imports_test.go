@@ -226,6 +226,7 @@ var apiImporters = []string{
 	"gateway/internal/volumes",
 	"storage/volume",
 	"internal/backup/volumeio/...",
+	"internal/backup/san",
 	"storage/chunkclient",
 	"storage/chunkwire", // its test
 	"storage/exports",

@@ -1,0 +1,231 @@
+package san
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/backup/fill"
+	"github.com/ashlar-storage/ashlar/internal/control/sanurl"
+)
+
+const (
+	// volumeBlock is the unit of a fill, in bytes.
+	volumeBlock = 4096
+	// The fingerprint covers so many bytes at the start and at the end of a LUN.
+	fingerprintHead = 64 << 20
+	fingerprintTail = 1 << 20
+)
+
+var errUnreserved = errors.New("the LUN has lost its reservation, and is read again once its content is found unchanged")
+
+// Source is a LUN as the source of a fill.
+type Source struct {
+	client *Client
+	pool   *pool
+	url    sanurl.URL
+	want   *metav1.LunSource
+	size   int64
+
+	// doubts counts the events after which all logins check the LUN again.
+	doubts atomic.Int64
+	// checks has the last successful check of each slot. It belongs to the slot's owner.
+	checks [loginsMax]check
+	// falseHoles means that the LUN has returned data from a deallocated block.
+	falseHoles atomic.Bool
+}
+
+var _ fill.Mutable = (*Source)(nil)
+
+// check is the result of a check of the LUN. It is valid while the login and both counters stay the same.
+type check struct {
+	login   *login
+	changes int
+	doubts  int64
+	disk    disk
+}
+
+// Open returns the source for a LUN. It does not connect yet. The caller must not modify lun afterwards.
+func (c *Client) Open(lun *metav1.LunSource) (*Source, error) {
+	u, err := sanurl.Parse(lun.GetAccess().GetUrl())
+	if err != nil {
+		return nil, err
+	}
+	size, block := int64(lun.GetSize()), int64(lun.GetLogicalBlock())
+	if !u.HasLUN || block != 512 && block != 4096 || size <= 0 || size%block != 0 {
+		return nil, fmt.Errorf("%s, with %d bytes in blocks of %d, is not a LUN that can be read", u, size, block)
+	}
+	return &Source{client: c, pool: c.join(newEndpoint(u, lun.GetAccess())), url: u, want: lun, size: size}, nil
+}
+
+// Close implements fill.Source. The reservation stays.
+func (s *Source) Close() { s.client.leave(s.pool) }
+
+// inspect compares the LUN with what it was at the start. reserved is as in Reserved.
+func (s *Source) inspect(ctx context.Context, u unit) (d disk, reserved bool, err error) {
+	d, err = u.describe(ctx)
+	switch {
+	case errors.Is(err, errNoDisk):
+		return d, false, fmt.Errorf("%w: %w", fill.ErrChanged, err)
+	case err != nil:
+		return d, false, err
+	case !sameIdentity(d.identity, s.want.GetIdentity()):
+		return d, false, fmt.Errorf("%w: the LUN at this address has another serial number or designator", fill.ErrChanged)
+	case d.size != s.size || d.block != int64(s.want.GetLogicalBlock()):
+		return d, false, fmt.Errorf("%w: the LUN has %d bytes in blocks of %d, and had %d in blocks of %d",
+			fill.ErrChanged, d.size, d.block, s.size, s.want.GetLogicalBlock())
+	case s.want.GetNoReservation():
+		return d, true, nil
+	}
+	r, err := u.reservation(ctx, s.want.GetAccess().GetKey())
+	if err == nil && r.foreign() != "" {
+		err = fmt.Errorf("%w: %s", fill.ErrChanged, r.foreign())
+	}
+	return d, r.held, err
+}
+
+// admit checks the LUN and registers the key, unless the slot's login has done so. If it returns errUnreserved, all else is
+// in order.
+func (s *Source) admit(ctx context.Context, at *slot) (disk, error) {
+	last := &s.checks[at.index]
+	now := check{login: at.login, changes: at.login.changes, doubts: s.doubts.Load()}
+	if last.login == now.login && last.changes == now.changes && last.doubts == now.doubts {
+		return last.disk, nil
+	}
+	u := unit{at.login, s.url.LUN}
+	d, reserved, err := s.inspect(ctx, u)
+	switch {
+	case err != nil:
+	case !reserved:
+		err = errUnreserved
+	case !s.want.GetNoReservation():
+		err = u.register(ctx, s.want.GetAccess().GetKey())
+	}
+	if err == nil {
+		now.disk = d
+		*last = now
+	}
+	return d, err
+}
+
+// purpose says whether a call needs the reservation.
+type purpose bool
+
+const (
+	toCopy  purpose = false
+	toWatch purpose = true // it also works while the reservation is missing
+)
+
+// use calls f with a login that has checked the LUN. It may call f several times.
+func (s *Source) use(ctx context.Context, p fill.Priority, why purpose, f func(context.Context, unit, disk) error) error {
+	err := s.pool.with(ctx, p, func(ctx context.Context, at *slot) error {
+		attempt := func() error {
+			d, err := s.admit(ctx, at)
+			if err == nil || why == toWatch && errors.Is(err, errUnreserved) {
+				err = f(ctx, unit{at.login, s.url.LUN}, d)
+			}
+			if err != nil && !errors.Is(err, fill.ErrUnreadable) {
+				s.checks[at.index] = check{}
+			}
+			if errors.Is(err, fill.ErrChanged) || errors.Is(err, errUnreserved) || errors.Is(err, errNoUnit) {
+				s.doubts.Add(1)
+			}
+			return err
+		}
+		err := persist(ctx, attempt)
+		if conflicts(err) { // the login has lost its registration, or the check finds out who has the LUN
+			err = persist(ctx, attempt)
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.url, err)
+	}
+	return nil
+}
+
+// Read implements fill.Source.
+func (s *Source) Read(ctx context.Context, offset int64, data []byte, p fill.Priority) error {
+	return s.read(ctx, offset, data, p, toCopy)
+}
+
+func (s *Source) read(ctx context.Context, offset int64, data []byte, p fill.Priority, why purpose) error {
+	length := int64(len(data))
+	if offset < 0 || (offset|length)%volumeBlock != 0 || length > roundUp(s.size)-offset {
+		return fmt.Errorf("%s: a read of %d bytes at offset %d is unaligned or beyond the end", s.url, length, offset)
+	}
+	length = max(0, min(length, s.size-offset))
+	clear(data[length:])
+	return s.use(ctx, p, why, func(ctx context.Context, u unit, d disk) error {
+		for done := int64(0); done < length; done += d.transfer {
+			err := u.read(ctx, offset+done, data[done:min(done+d.transfer, length)], d.block)
+			if sense := statusOf(err).Sense; sense.Key == mediumError && sense.ASC != ascFormatCorrupted {
+				return fmt.Errorf("%w: %w", fill.ErrUnreadable, err)
+			} else if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func roundUp(n int64) int64 { return (n + volumeBlock - 1) &^ (volumeBlock - 1) }
+
+// Fingerprint implements fill.Mutable. It is the SHA-256 of the first 64 MiB and the last MiB, with zeroes for unreadable
+// blocks. Fills store it, so it must stay the same in later releases.
+func (s *Source) Fingerprint(ctx context.Context) ([]byte, error) {
+	hash, buffer, end := sha256.New(), make([]byte, transferMax), roundUp(s.size)
+	for offset := int64(0); offset < end; {
+		if offset == fingerprintHead {
+			offset = max(offset, end-fingerprintTail)
+		}
+		data := buffer[:min(transferMax, end-offset)]
+		if err := s.readAround(ctx, offset, data); err != nil {
+			return nil, err
+		}
+		hash.Write(data)
+		offset += int64(len(data))
+	}
+	return hash.Sum(nil), nil
+}
+
+// readAround reads zeroes in place of unreadable blocks.
+func (s *Source) readAround(ctx context.Context, offset int64, data []byte) error {
+	err := s.read(ctx, offset, data, fill.Background, toWatch)
+	if !errors.Is(err, fill.ErrUnreadable) {
+		return err
+	}
+	if len(data) == volumeBlock {
+		clear(data)
+		return nil
+	}
+	half := roundUp(int64(len(data)) / 2)
+	if err := s.readAround(ctx, offset, data[:half]); err != nil {
+		return err
+	}
+	return s.readAround(ctx, offset+half, data[half:])
+}
+
+// Reserved implements fill.Mutable. It also checks the identity and the size, because not every SAN reports their change.
+func (s *Source) Reserved(ctx context.Context) (reserved bool, err error) {
+	err = s.use(ctx, fill.Background, toWatch, func(ctx context.Context, u unit, _ disk) (err error) {
+		if _, reserved, err = s.inspect(ctx, u); err == nil && !reserved {
+			s.doubts.Add(1)
+		}
+		return err
+	})
+	return reserved && err == nil, err
+}
+
+// Reserve implements fill.Mutable.
+func (s *Source) Reserve(ctx context.Context) error {
+	return s.use(ctx, fill.Background, toWatch, func(ctx context.Context, u unit, _ disk) error {
+		if _, reserved, err := s.inspect(ctx, u); err != nil || reserved {
+			return err
+		}
+		return u.reserve(ctx, s.want.GetAccess().GetKey())
+	})
+}
