@@ -102,7 +102,7 @@ func (r *Repository) fetch(ctx context.Context, share *share, d download, p *Pro
 			crcs = append(crcs, crc32.Checksum(block, castagnoli))
 		}
 		if combineCRCs(crcs[at/blockSize:]) != e.crc {
-			return damaged(pack.Name, fmt.Sprintf("the data at offset %d does not match its block checksums", e.offset))
+			return wrongChecksums(e)
 		}
 	}
 	if err := f(data, crcs); err != nil {
@@ -112,6 +112,10 @@ func (r *Repository) fetch(ctx context.Context, share *share, d download, p *Pro
 		p.add(int64(blockBytes(e.used())), 0)
 	}
 	return nil
+}
+
+func wrongChecksums(e *extent) error {
+	return damaged(e.pack.Name, fmt.Sprintf("the data at offset %d does not match its block checksums", e.offset))
 }
 
 // decode writes the blocks of an extent into the capacity of dst. It overwrites record.

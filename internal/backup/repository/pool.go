@@ -46,6 +46,7 @@ type Pool struct {
 	decoder *zstd.Decoder
 	seed    maphash.Seed
 	cache   cache
+	indexes indexCache
 }
 
 // NewPool returns a pool whose buffers take at most memory bytes, or what one slice needs. Its caches take 40 MiB more.

@@ -67,9 +67,17 @@ type Backup struct {
 	AfterSalvage string `json:"after_salvage,omitempty"`
 	// IntervalSeconds is the interval of the volume's schedule for this repository, or 0.
 	IntervalSeconds uint32 `json:"interval_seconds,omitempty"`
+	// Identity is set if hosts know the volume by the identity of a LUN of another SAN.
+	Identity *Identity `json:"identity,omitempty"`
 	// DataBytes is the size of the blocks that are not zero. UploadedBytes is the size of the new packs and indexes.
 	DataBytes     int64 `json:"data_bytes"`
 	UploadedBytes int64 `json:"uploaded_bytes"`
+}
+
+// Identity has the content of the VPD page 80h, and the descriptors of the page 83h. It is never modified.
+type Identity struct {
+	Serial      []byte   `json:"serial,omitempty"`
+	Designators [][]byte `json:"designators,omitempty"`
 }
 
 // Progress counts the work of a step while it runs. A nil Progress is allowed.

@@ -62,6 +62,9 @@ func backupOf(m *metav1.VolumeBackup) repository.Backup {
 		Taken: time.UnixMilli(m.GetTakenUnixMs()).UTC(), Parent: refOf(m.GetParent()), Origin: refOf(m.GetOrigin()), Scheduled: m.GetScheduled(),
 		AfterSalvage: m.GetAfterSalvage(), IntervalSeconds: m.GetIntervalSeconds(), Sequence: m.GetSequence(), MaybeOlder: m.GetMaybeOlder(),
 	}
+	if id := m.GetIdentity(); id != nil {
+		b.Identity = &repository.Identity{Serial: id.GetSerial(), Designators: id.GetDesignators()}
+	}
 	for _, g := range m.GetGroup() {
 		b.Group = append(b.Group, repository.Member{Volume: g.GetVolume(), Family: g.GetFamily()})
 	}
@@ -85,6 +88,9 @@ func BackupMessage(b *repository.Backup) *metav1.VolumeBackup {
 		UnchangedSince: refMessage(b.UnchangedSince), AfterSalvage: b.AfterSalvage, IntervalSeconds: b.IntervalSeconds,
 		Sequence: b.Sequence, MaybeOlder: b.MaybeOlder,
 		Scheduled: b.Scheduled, DataBytes: uint64(b.DataBytes), UploadedBytes: uint64(b.UploadedBytes),
+	}
+	if b.Identity != nil {
+		m.Identity = &metav1.DiskIdentity{Serial: b.Identity.Serial, Designators: b.Identity.Designators}
 	}
 	for _, g := range b.Group {
 		m.Group = append(m.Group, &metav1.GroupMember{Volume: g.Volume, Family: g.Family})
