@@ -82,3 +82,9 @@ func (e *UnreadableError) Error() string {
 }
 
 func (e *UnreadableError) Unwrap() error { return ErrUnreadable }
+
+// Weigher is a Source that knows roughly where its data is, more cheaply than Data does.
+type Weigher interface {
+	// Weigh calls f for ranges that do not overlap, with the number of bytes of data in each.
+	Weigh(ctx context.Context, f func(r Range, data int64)) error
+}
