@@ -68,7 +68,7 @@ func (f *fill) copy(ctx context.Context, ranges []Range, p Priority) (unreadable
 
 // read fills data with the bytes of r, except for the unreadable blocks that it returns.
 func (f *fill) read(ctx context.Context, r Range, data []byte, p Priority) ([]Range, error) {
-	err := f.source.Read(ctx, r.Offset, data, p)
+	err := f.readOnce(ctx, r.Offset, data, p)
 	if known, ok := errors.AsType[*UnreadableError](err); ok && len(known.Ranges) > 0 {
 		return known.Ranges, nil
 	}
@@ -90,6 +90,19 @@ func (f *fill) read(ctx context.Context, r Range, data []byte, p Priority) ([]Ra
 		}
 	}
 	return bad, nil
+}
+
+func (f *fill) readOnce(ctx context.Context, offset int64, data []byte, p Priority) (err error) {
+	if p == Urgent {
+		return f.source.Read(ctx, offset, data, p)
+	}
+	if f.spec.Load().GetLun() != nil {
+		if err := f.admit(ctx, len(data)); err != nil {
+			return err
+		}
+	}
+	f.silence.call(ctx, func() { err = f.source.Read(ctx, offset, data, p) })
+	return err
 }
 
 var zeroBlock [blockSize]byte

@@ -206,7 +206,7 @@ func testText(_ *metav1.FillSpec, err error) string { return err.Error() }
 
 // newRig returns a rig whose fills start with the first change.
 func newRig(t *testing.T, worlds ...*world) *rig {
-	r := &rig{t: t, Set: New(Options{Log: zap.NewNop(), Text: testText, Open: func(spec *metav1.FillSpec, _ func(error)) (Source, Target, error) {
+	r := &rig{t: t, Set: New(Options{Log: zap.NewNop(), Text: testText, Open: func(spec *metav1.FillSpec, _ Hooks) (Source, Target, error) {
 		w := worlds[spec.GetVolume()]
 		if spec.GetLun() != nil {
 			return lun{w}, w, nil

@@ -1,6 +1,7 @@
 package fill
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -184,8 +185,8 @@ func (p *pass) turn(ctx context.Context, l *lane) error {
 	return context.Cause(ctx)
 }
 
-func (f *fill) data(ctx context.Context, offset, end int64) ([]Range, int64, error) {
-	data, next, err := f.source.Data(ctx, offset, end)
+func (f *fill) data(ctx context.Context, offset, end int64) (data []Range, next int64, err error) {
+	f.silence.call(ctx, func() { data, next, err = f.source.Data(ctx, offset, end) })
 	return data, next, ofSource(err)
 }
 
@@ -350,11 +351,13 @@ func (p *pass) progress() *metav1.FillProgress {
 		out.Total = uint64(total)
 		out.Done = uint64(min(total, max(w.below(p.from)+p.mu.read, w.below(p.mu.cursor))))
 	}
-	for _, err := range []error{p.mu.trouble, p.mu.watchTrouble} {
-		if err != nil {
-			out.Trouble = p.text(err)
-			_, out.SourceTrouble = errors.AsType[sourceError](err)
-		}
+	trouble := cmp.Or(p.mu.watchTrouble, p.mu.trouble)
+	if trouble == nil && p.mu.cursor < p.size && !p.spec.Load().GetPaused() && p.silence.lasts() {
+		trouble = errSilent
+	}
+	if trouble != nil {
+		out.Trouble = p.text(trouble)
+		_, out.SourceTrouble = errors.AsType[sourceError](trouble)
 	}
 	if p.mu.changed != nil {
 		out.Changed = p.text(p.mu.changed)

@@ -107,6 +107,27 @@ func TestTrouble(t *testing.T) {
 	}
 }
 
+func TestSilentSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(mib, Range{0, mib})
+		w.on("read", time.Minute, nil)
+		r := newRig(t, w)
+		r.o.Admit = func(ctx context.Context, _ int) error { return wait.Sleep(ctx, time.Minute) }
+		if p := r.change(fromLUN).after(time.Minute + silenceMax/2); p.GetTrouble() != "" {
+			t.Errorf("the bandwidth limit counts as trouble: %v", p)
+		}
+		if p := r.after(silenceMax); !p.GetSourceTrouble() {
+			t.Errorf("while a read hangs, the progress is %v", p)
+		}
+		began := time.Now()
+		w.on("read", 0, nil)
+		if r.mustFetch(0, blockSize); time.Since(began) > 0 {
+			t.Error("a fetch has waited for the bandwidth limit")
+		}
+		r.mustEnd(w, time.Minute)
+	})
+}
+
 func TestWrongListingIsRefused(t *testing.T) {
 	for name, c := range map[string]struct {
 		ranges []Range

@@ -35,10 +35,20 @@ type Target interface {
 // Options configure a Set.
 type Options struct {
 	Log *zap.Logger
-	// Open returns the two ends of a fill, without I/O. The source may call retrying with an error that it retries by itself.
-	Open func(spec *metav1.FillSpec, retrying func(error)) (Source, Target, error)
+	// Open returns the two ends of a fill, without I/O.
+	Open func(*metav1.FillSpec, Hooks) (Source, Target, error)
+	// Admit waits until the bandwidth limit allows some bytes from outside the cluster. It may be nil.
+	Admit func(ctx context.Context, bytes int) error
 	// Text returns the text of an error for users.
 	Text func(*metav1.FillSpec, error) string
+}
+
+// Hooks are what a source may call.
+type Hooks struct {
+	// Retrying reports an error that the source retries by itself.
+	Retrying func(error)
+	// Admit is Options.Admit, for a source that transfers less than it reads. A Set calls it for the reads of a LUN.
+	Admit func(ctx context.Context, bytes int) error
 }
 
 // Set holds the fills of a worker, and the memory that they share. It is safe for concurrent use.
@@ -133,12 +143,13 @@ type fill struct {
 	// size is that of the source, in whole blocks.
 	size int64
 	// source and target are nil if err is set.
-	source Source
-	target Target
-	err    error
-	pass   atomic.Pointer[pass]
-	weight atomic.Pointer[weights]
-	fetch  fetcher
+	source  Source
+	target  Target
+	err     error
+	pass    atomic.Pointer[pass]
+	weight  atomic.Pointer[weights]
+	fetch   fetcher
+	silence silence
 
 	// ctx ends with the fill. tasks are the goroutines that use the source.
 	ctx    context.Context //nolint:containedctx // fetches outlive the calls that start them
@@ -154,16 +165,25 @@ func (s *Set) start(spec *metav1.FillSpec) *fill {
 	f.fetch.memory = semaphore.NewWeighted(fetchMemory / 2)
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	if !spec.GetStopped() {
-		f.source, f.target, f.err = s.o.Open(spec, func(err error) {
-			if p := f.pass.Load(); p != nil {
-				p.setTrouble(ofSource(err))
-			}
-		})
+		f.source, f.target, f.err = s.o.Open(spec, Hooks{Retrying: f.retrying, Admit: f.admit})
 	}
 	if f.err == nil {
 		f.tasks.Go(f.keepRoutes)
 	}
 	return f
+}
+
+func (f *fill) retrying(err error) {
+	if p := f.pass.Load(); p != nil && !f.spec.Load().GetPaused() { // nothing would clear it during a pause
+		p.setTrouble(ofSource(err))
+	}
+}
+
+func (f *fill) admit(ctx context.Context, bytes int) (err error) {
+	if f.set.o.Admit != nil {
+		f.silence.limit(func() { err = f.set.o.Admit(ctx, bytes) })
+	}
+	return err
 }
 
 func (f *fill) keepRoutes() {

@@ -42,7 +42,7 @@ func TestSnapshotAsSource(t *testing.T) {
 		w.bad[6*mib+8*kib] = true
 		w.on("data", 0, volumeio.ErrGone)
 		r := newRig(t, w)
-		r.o = Options{Log: zap.NewNop(), Text: testText, Open: func(*metav1.FillSpec, func(error)) (Source, Target, error) {
+		r.o = Options{Log: zap.NewNop(), Text: testText, Open: func(*metav1.FillSpec, Hooks) (Source, Target, error) {
 			return FromSnapshot(snapshot{w}), w, nil
 		}}
 		if p := r.change().after(time.Minute); p.GetComplete() != 0 || !p.GetSourceTrouble() || p.GetUnreadableBytes() != 0 {
