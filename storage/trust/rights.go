@@ -8,6 +8,7 @@ import (
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
+	workerv1 "github.com/ashlar-storage/ashlar/api/worker/v1"
 )
 
 // Role is a role of a machine.
@@ -96,6 +97,7 @@ var (
 	keys                 = Right{Least: Admin, Always: true}
 	users                = Right{Least: Viewer, Always: true}
 	metaservers          = Right{Machines: []Role{Metaserver}}
+	metaserversAlways    = Right{Machines: []Role{Metaserver}, Always: true}
 )
 
 // methods is the permission table for gRPC methods. A method without an entry is refused.
@@ -286,6 +288,13 @@ var methods = map[string]Right{
 
 	metav1.Trust_CreateDiskKey_FullMethodName:  {Machines: []Role{Chunkserver}, Least: Admin, Always: true}, // with a key: see Method
 	metav1.Trust_DiskPassphrase_FullMethodName: bySecret,                                                    // like CheckJoin, with the role chunkserver
+
+	workerv1.Transfer_Read_FullMethodName:  bySecret, // it needs a ticket
+	workerv1.Transfer_Write_FullMethodName: bySecret,
+	workerv1.Fill_Fetch_FullMethodName:     gateways,
+	workerv1.San_Scan_FullMethodName:       metaserversAlways, // a worker connects to an address of the caller's choice
+	workerv1.San_Reserve_FullMethodName:    metaserversAlways,
+	workerv1.San_Release_FullMethodName:    metaserversAlways,
 
 	raftv1.Raft_ReadBlocks_FullMethodName:   chunkservers,
 	raftv1.Raft_CheckRemoval_FullMethodName: chunkservers,

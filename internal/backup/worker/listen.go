@@ -16,7 +16,7 @@ import (
 // listenEvery is the interval between attempts to listen on an address that is not available.
 const listenEvery = 5 * time.Second
 
-// serve serves exports and imports until ctx is done. While the address is not available the worker reports none, and
+// serve serves the worker's port until ctx is done. While the address is not available the worker reports none, and
 // still does its jobs.
 func (w *Worker) serve(ctx context.Context, server *grpc.Server) {
 	defer server.Stop()
@@ -33,7 +33,7 @@ func (w *Worker) serve(ctx context.Context, server *grpc.Server) {
 		}
 		tried()
 		if ctx.Err() == nil && !warned {
-			w.o.Log.Warn("cannot serve exports and imports, but backups are not affected: free the address, or set the key listen to another one", zap.Error(err))
+			w.o.Log.Warn("cannot serve exports, imports and the reads of filling volumes, but backups are not affected: free the address, or set the key listen to another one", zap.Error(err))
 		}
 		if wait.Sleep(ctx, listenEvery) != nil {
 			return

@@ -1,5 +1,5 @@
-// Package worker is the daemon that moves volume data between chunkservers and backup repositories, and serves exports
-// and imports. It pulls its work from the active metaserver and stores nothing. DESIGN.md lists its invariants.
+// Package worker is the daemon that moves volume data between chunkservers and backup repositories, fills volumes, and
+// serves exports and imports. It pulls its work from the active metaserver and stores nothing. DESIGN.md lists its invariants.
 package worker
 
 import (
@@ -16,7 +16,9 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	workerv1 "github.com/ashlar-storage/ashlar/api/worker/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/repository"
+	"github.com/ashlar-storage/ashlar/internal/backup/san"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -97,9 +99,14 @@ func (w *Worker) connect() {
 		},
 	})
 	w.closers = append(w.closers, func() error { cluster.Close(); return nil })
-	w.step = newExecutor(chunkservers{cluster}, w.cfg.Bandwidth, w.metrics).execute
+	e := newExecutor(chunkservers{cluster}, w.cfg.Bandwidth, w.metrics)
+	w.step = e.execute
+	sans := san.NewClient(w.cfg.Name)
+	fills := w.runFills(&fillOpener{executor: e, cluster: cluster, sans: sans, calls: &w.calls})
 	if w.cfg.Listen != "" {
-		w.serveTransfers(chunkservers{cluster})
+		server := w.serveTransfers(chunkservers{cluster})
+		workerv1.RegisterFillServer(server, fills)
+		workerv1.RegisterSanServer(server, sans.Server())
 	}
 }
 

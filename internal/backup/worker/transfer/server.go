@@ -14,6 +14,8 @@ package transfer
 import (
 	"context"
 	"errors"
+	"fmt"
+	"path"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -22,6 +24,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/tap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	workerv1 "github.com/ashlar-storage/ashlar/api/worker/v1"
@@ -40,8 +43,8 @@ const (
 	messageMax = volumeio.TransferMax + 64<<10
 	// callsMax is the number of calls that are served concurrently. Each takes up to twice volumeio.TransferMax of memory.
 	callsMax = 12
-	// streamsMax is the number of calls on one connection. Each can send streamWindow bytes before it is served.
-	streamsMax, streamWindow = 16, 128 << 10
+	// streamsMax is the number of calls on one connection, which has all fetches of a gateway. Each can send streamWindow bytes before it is served.
+	streamsMax, streamWindow = 128, 128 << 10
 	// connectionWindow and bufferSize are the flow-control window and the buffers of a connection, in bytes.
 	connectionWindow, bufferSize = 16 << 20, 256 << 10
 	// A connection is closed if it is silent for pingEvery, and then does not respond to a ping within pingTimeout.
@@ -72,7 +75,7 @@ func New(o Options) *Server {
 	return &Server{sessions: newSessions(o), slots: newSlots()}
 }
 
-// GRPC returns a new gRPC server with the service. Its Stop waits for the calls.
+// GRPC returns a new gRPC server with the service. Its Stop waits for the calls. The caller may add unary services for machines.
 func (s *Server) GRPC() *grpc.Server {
 	g := grpc.NewServer(s.sessions.o.Identity.ServerOption(), grpc.ForceServerCodecV2(bulkcodec.Codec{}), grpc.WaitForHandlers(true),
 		grpc.MaxRecvMsgSize(messageMax), grpc.MaxHeaderListSize(16<<10), grpc.MaxConcurrentStreams(streamsMax),
@@ -80,13 +83,19 @@ func (s *Server) GRPC() *grpc.Server {
 		grpc.ReadBufferSize(bufferSize), grpc.WriteBufferSize(bufferSize),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingEvery, Timeout: pingTimeout, MaxConnectionIdle: time.Minute}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: pingEvery / 2, PermitWithoutStream: true}),
-		grpc.StreamInterceptor(s.admit))
+		grpc.StreamInterceptor(s.admit), grpc.InTapHandle(s.authorize))
 	workerv1.RegisterTransferServer(g, s)
 	return g
 }
 
 // Active returns the number of exports and imports in progress.
 func (s *Server) Active() int { return s.sessions.active() }
+
+// authorize checks the right of a caller before its request is read, so that a stranger takes no memory.
+func (s *Server) authorize(ctx context.Context, call *tap.Info) (context.Context, error) {
+	name := call.FullMethodName
+	return ctx, s.sessions.o.Identity.Check(&trust.Claim{Caller: trust.CallerOf(ctx), Subject: fmt.Sprintf("%.63s", path.Base(name)), Right: trust.Method(name, nil)})
+}
 
 // admit checks the ticket of a call, and waits until there is memory for it.
 func (s *Server) admit(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
