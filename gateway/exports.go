@@ -74,7 +74,7 @@ func newExportsWith(m *metav1.Exports, self uint64, paths []*metav1.Gateway) (*e
 			return nil, err
 		}
 		e.targets.Reservations[v.GetId()] = now
-		e.volumes[placement.Volume] = volumes.State{Placement: placement, Reservations: now}
+		e.volumes[placement.Volume] = volumes.State{Placement: placement, Reservations: now, Fill: v.GetFill()}
 		e.targets.Volumes[v.GetId()] = newUnit(v)
 		e.limits[placement.Volume] = v.GetLimit()
 	}

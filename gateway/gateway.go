@@ -228,7 +228,7 @@ func (g *Gateway) assemble(meta *metaclient.Client, reg *metav1.RegisterGatewayR
 	})
 	g.volumes = volumes.New(volumes.Config{
 		Log: g.log, Store: g.router, Meta: meta.Node(), Gateway: reg.GetId(), Port: uint16(reg.GetRelativePort()), InFlight: g.cfg.InFlight,
-		Unit: func(id layout.VolumeID) *lu.Unit { return g.registry.Unit(uint64(id)) },
+		Identity: g.opts.Identity, Unit: func(id layout.VolumeID) *lu.Unit { return g.registry.Unit(uint64(id)) },
 	})
 	g.registry = target.New(g.volumes, target.Limits{Sessions: sessions, SessionsPerInitiator: sessionsPerInitiator})
 	if g.cfg.ISNS.Server != "" {

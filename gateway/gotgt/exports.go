@@ -106,6 +106,7 @@ func (v *Volume) apply(exports *metav1.Exports) {
 		v.revoke(err)
 	} else {
 		v.router.SetDirectory(volumes.DirectoryOf(exports))
+		v.fills.Set(now.placement.Volume, now.volume.GetFill())
 		v.handle.SetMap(now.placement)
 		v.handle.SetAccess(layout.AccessGeneration(now.volume.GetAccessGeneration()))
 	}

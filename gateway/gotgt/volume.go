@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/fetch"
 	"github.com/ashlar-storage/ashlar/gateway/internal/volumes"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
@@ -57,6 +58,7 @@ type Volume struct {
 	router  *chunkclient.Router
 	client  *volume.Client
 	handle  *volume.Handle
+	fills   *fetch.Client
 	// opened is the volume at the time of Connect.
 	opened export
 
@@ -98,6 +100,8 @@ func Connect(ctx context.Context, cfg Config) (*Volume, error) {
 
 	v.router = chunkclient.NewRouter(chunkclient.Options{Cluster: self.GetClusterId(), Identity: cfg.Identity})
 	v.client = volume.New(v.router, volumes.NewAttacher(meta.Node(), v.gateway), inFlight, nil)
+	v.fills = fetch.New(cfg.Identity, v.log)
+	v.client.Fetcher = v.fills
 	access := layout.AccessGeneration(v.opened.volume.GetAccessGeneration())
 	v.handle = v.client.Open(v.opened.placement, backend.BoundName(initiator, v.opened.binding), access, nil)
 	v.apply(exports)
@@ -161,6 +165,7 @@ func (v *Volume) Close() error {
 	v.stop()
 	v.background.Wait() // a heartbeat after the last one would bring the gateway up again
 	v.router.Close()
+	v.fills.Close()
 	v.client.Wait()
 	return v.leave()
 }

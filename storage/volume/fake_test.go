@@ -40,6 +40,8 @@ type fakeCluster struct {
 	old map[layout.CopysetID]bool
 	// sealed rejects reads, and mutations without a stored outcome.
 	sealed bool
+	// fill is nil unless the volume is being filled.
+	fill *fakeFill
 	// hold, if set, keeps writes from being applied until it is closed.
 	hold chan struct{}
 	wg   sync.WaitGroup
@@ -276,6 +278,9 @@ func (f *fakeCluster) serve(id layout.ChunkserverID, r *chunkwire.Request) ([]by
 		_, ok := f.chunks[r.Chunk]
 		return nil, chunkwire.Result{Status: chunkwire.OK, Runs: []layout.Run{{Offset: r.Offset, Length: r.Length, Allocated: ok}}}
 	}
+	if f.fill.rejects(r) {
+		return nil, chunkwire.Result{Status: chunkwire.Unfilled, Cut: f.fill.number}
+	}
 	return bytes.Clone(f.chunk(r.Chunk)[r.Offset : r.Offset+r.Length]), chunkwire.Result{Status: chunkwire.OK}
 }
 
@@ -310,6 +315,10 @@ func (f *fakeCluster) mutate(r *chunkwire.Request) chunkwire.Result {
 		return chunkwire.Result{Status: chunkwire.Forgotten}
 	}
 	f.marks[r.Copyset] = max(f.marks[r.Copyset], r.LowWater)
+	if f.fill.rejects(r) {
+		f.outcomes[r.Copyset][r.Seq] = chunkwire.Result{Status: chunkwire.Unfilled, Cut: f.fill.number}
+		return f.outcomes[r.Copyset][r.Seq]
+	}
 	out := chunkwire.Result{Status: chunkwire.OK}
 	part := f.chunk(r.Chunk)[r.Offset : r.Offset+r.Length]
 	switch r.Op {

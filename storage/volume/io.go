@@ -371,10 +371,11 @@ func (h *Handle) progress(t tenancy) {
 }
 
 // finish waits for one piece and evaluates its response. It resends the piece where that is safe: under newer fencing
-// numbers, in another tenancy after a new liveness check, or to the volume's new copy.
+// numbers, in another tenancy after a new liveness check, to the volume's new copy, or after a fetch.
 func (o *operation) finish(ctx context.Context, p *piece) (chunkwire.Result, error) {
 	h := o.handle
 	defer h.settlePiece(p)
+	var fetched fetches
 	for {
 		if !p.sent {
 			o.delegate(ctx)
@@ -398,6 +399,10 @@ func (o *operation) finish(ctx context.Context, p *piece) (chunkwire.Result, err
 		case errors.Is(err, errNotProven), errors.Is(err, errReplaced):
 		case err != nil:
 			return resp, h.cause(err)
+		case resp.Status == chunkwire.Unfilled:
+			if err := o.fetch(ctx, p, resp.Cut, &fetched); err != nil {
+				return resp, err
+			}
 		default:
 			if repeat, err := h.judge(ctx, p, &resp); !repeat {
 				return resp, h.certain(ctx, p, &resp, err)

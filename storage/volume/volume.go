@@ -100,6 +100,8 @@ type Client struct {
 	// Held, if not nil, is called with the time for which an operation waited for that limit, or for the window of a
 	// chunkserver. Set it before the first Open.
 	Held func(layout.VolumeID, time.Duration)
+	// Fetcher, if not nil, serves volumes that are being filled. Set it before the first Open.
+	Fetcher Fetcher
 
 	doer       Doer
 	attacher   Attacher

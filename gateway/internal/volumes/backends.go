@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/fetch"
 	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -50,6 +51,8 @@ type backends struct {
 	// hangProof is the liveness check for commands that need no epoch.
 	hangProof hangProof
 	fences    fences
+	// fills has the fills of the volumes.
+	fills *fetch.Client
 	// Meters count host I/O.
 	Meters qos.Meters
 	limits *limits
@@ -74,6 +77,8 @@ type State struct {
 	Placement *layout.Map
 	// Reservations include the access generation.
 	Reservations *backend.Reservations
+	// Fill is nil unless the volume is being filled.
+	Fill *metav1.Fill
 	// allowed is set by Update.
 	allowed func(layout.VolumeID, string) bool
 }
@@ -85,11 +90,17 @@ func newBackends(doer volume.Doer, attacher volume.Attacher, inFlight int64) *ba
 	bs.hangProof.proof = &backend.Proof{Arrival: true}
 	bs.client = volume.New(doer, attacher, inFlight, bs.moves.note)
 	bs.client.Held = func(id layout.VolumeID, d time.Duration) { bs.Meters.Of(id).Held(d) }
+	bs.useFills(fetch.New(nil, zap.NewNop()))
 	bs.limits = newLimits(bs.client)
 	bs.mu.volumes = map[layout.VolumeID]State{}
 	bs.mu.space = map[layout.VolumeID]volumeSpace{}
 	bs.mu.open = map[backendKey]*volumeBackend{}
 	return bs
+}
+
+func (bs *backends) useFills(c *fetch.Client) {
+	bs.fills = c
+	bs.client.Fetcher = c
 }
 
 // Open implements target.Backends. The registry may still have a volume that Update has removed, and gets a closed
@@ -248,11 +259,13 @@ func (bs *backends) Update(volumes map[layout.VolumeID]State, allowed func(layou
 		if _, stays := volumes[id]; !stays {
 			removed[id] = true
 			delete(bs.mu.volumes, id)
+			bs.fills.Set(id, nil)
 		}
 	}
 	for id, v := range volumes {
 		v.allowed = allowed
 		bs.mu.volumes[id] = v
+		bs.fills.Set(id, v.Fill)
 	}
 	if len(removed) > 0 {
 		bs.Meters.Keep(func(id layout.VolumeID) bool { _, ok := bs.mu.volumes[id]; return ok })

@@ -21,9 +21,11 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
+	"github.com/ashlar-storage/ashlar/gateway/internal/fetch"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/volume"
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
@@ -34,6 +36,8 @@ type Config struct {
 	Log   *zap.Logger
 	Store volume.Doer       // the connections to chunkservers
 	Meta  metav1.NodeClient // the active metaserver
+	// Identity authenticates the gateway to workers. It is nil in an open cluster.
+	Identity *trust.Identity
 	// Gateway is the gateway's id, and Port its relative target port.
 	Gateway uint64
 	Port    uint16
@@ -60,6 +64,7 @@ func New(cfg Config) *Volumes {
 	v.reserver.access = v.access
 	v.reserver.fences = &v.fences
 	v.moves.log = cfg.Log
+	v.useFills(fetch.New(cfg.Identity, cfg.Log))
 	return v
 }
 
@@ -72,8 +77,11 @@ func (v *Volumes) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Wait waits for outstanding requests to the store.
-func (v *Volumes) Wait() { v.client.Wait() }
+// Wait waits for outstanding requests to the store, and closes the connections to workers.
+func (v *Volumes) Wait() {
+	v.fills.Close()
+	v.client.Wait()
+}
 
 // CountStreamEnd is that of volume.Client.
 func (v *Volumes) CountStreamEnd() { v.client.CountStreamEnd() }
