@@ -14,7 +14,8 @@
 //
 //  1. No command changes a LUN's data. Only command.go builds commands, and it takes no operation code from a caller.
 //  2. A login reads a LUN only after it has checked the identity, the size and the reservation. It checks them again after a
-//     unit attention or a reservation conflict.
+//     unit attention or a reservation conflict. Not every SAN reports that a LUN was replaced, so a read counts only if the
+//     reservation is still there afterwards, or the identity if no reservation is wanted.
 //  3. While a wanted reservation is missing, only the fingerprint is read. The SAN may have restarted with other data behind the
 //     same identity, or a host may have written.
 //  4. A block is a hole only if the LUN reports it as deallocated, in a consistent list, and says that such blocks read as

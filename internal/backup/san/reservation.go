@@ -64,13 +64,18 @@ func (u unit) reservation(ctx context.Context, key uint64) (r reservation, err e
 	}
 	slices.Sort(r.foreignKeys)
 	r.foreignKeys = slices.Compact(r.foreignKeys)
-	holder, err := u.reserveIn(ctx, readReservation, 24)
-	if err != nil || be.Uint32(holder[4:]) == 0 {
-		return r, err
+	taken, held, err := u.holder(ctx, key)
+	r.held, r.foreignHolder = held, taken && !held
+	return r, err
+}
+
+// holder reports whether the LUN has a persistent reservation, and whether that is the one of the key.
+func (u unit) holder(ctx context.Context, key uint64) (taken, held bool, err error) {
+	data, err := u.reserveIn(ctx, readReservation, 24)
+	if err != nil || be.Uint32(data[4:]) == 0 {
+		return false, false, err
 	}
-	r.held = len(holder) >= 22 && be.Uint64(holder[8:]) == key && holder[21] == exclusiveRegistrants
-	r.foreignHolder = !r.held
-	return r, nil
+	return true, len(data) >= 22 && be.Uint64(data[8:]) == key && data[21] == exclusiveRegistrants, nil
 }
 
 // register registers the key for this login, so that it survives a power loss if the LUN can do that.

@@ -111,6 +111,7 @@ func examine(ctx context.Context, u unit, url sanurl.URL, key uint64) found {
 	err := persist(ctx, func() (err error) {
 		if d, err = u.describe(ctx); err == nil {
 			r, err = u.reservation(ctx, key)
+			r.foreignHolder = r.foreignHolder || d.excluded && !r.held // tgt shows RESERVE (6) in no other way
 		}
 		return err
 	})

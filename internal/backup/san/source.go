@@ -1,6 +1,7 @@
 package san
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -20,7 +21,10 @@ const (
 	fingerprintTail = 1 << 20
 )
 
-var errUnreserved = errors.New("the LUN has lost its reservation, and is read again once its content is found unchanged")
+var (
+	errUnreserved  = errors.New("the LUN has lost its reservation, and is read again once its content is found unchanged")
+	errUnconfirmed = errors.New("the reservation or the identity of the LUN has changed during a read")
+)
 
 // Source is a LUN as the source of a fill.
 type Source struct {
@@ -111,6 +115,22 @@ func (s *Source) admit(ctx context.Context, at *slot) (disk, error) {
 	return d, err
 }
 
+// confirm checks, with few commands, that the LUN is still the one that was admitted.
+func (s *Source) confirm(ctx context.Context, u unit) (err error) {
+	var same bool
+	if s.want.GetNoReservation() {
+		var id *metav1.DiskIdentity
+		id, err = u.identity(ctx)
+		same = sameIdentity(id, s.want.GetIdentity())
+	} else {
+		_, same, err = u.holder(ctx, s.want.GetAccess().GetKey())
+	}
+	if err == nil && !same {
+		return errUnconfirmed
+	}
+	return err
+}
+
 // purpose says whether a call needs the reservation.
 type purpose bool
 
@@ -123,9 +143,13 @@ const (
 func (s *Source) use(ctx context.Context, p fill.Priority, why purpose, f func(context.Context, unit, disk) error) error {
 	err := s.pool.with(ctx, p, func(ctx context.Context, at *slot) error {
 		attempt := func() error {
+			u := unit{at.login, s.url.LUN}
 			d, err := s.admit(ctx, at)
 			if err == nil || why == toWatch && errors.Is(err, errUnreserved) {
-				err = f(ctx, unit{at.login, s.url.LUN}, d)
+				err = f(ctx, u, d)
+			}
+			if why == toCopy && (err == nil || errors.Is(err, fill.ErrUnreadable)) {
+				err = cmp.Or(s.confirm(ctx, u), err)
 			}
 			if err != nil && !errors.Is(err, fill.ErrUnreadable) {
 				s.checks[at.index] = check{}
@@ -136,7 +160,7 @@ func (s *Source) use(ctx context.Context, p fill.Priority, why purpose, f func(c
 			return err
 		}
 		err := persist(ctx, attempt)
-		if conflicts(err) { // the login has lost its registration, or the check finds out who has the LUN
+		if conflicts(err) || errors.Is(err, errUnconfirmed) { // a full check registers the login again, or finds the cause
 			err = persist(ctx, attempt)
 		}
 		return err

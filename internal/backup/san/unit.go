@@ -35,6 +35,8 @@ type disk struct {
 	protected bool
 	// thin means that the LUN has deallocated blocks, and that they read as zeroes.
 	thin bool
+	// excluded means that a reservation of any kind keeps this login out.
+	excluded bool
 	// transfer is the size of the largest READ, in bytes.
 	transfer int64
 }
@@ -52,7 +54,8 @@ func (u unit) describe(ctx context.Context) (d disk, err error) {
 	}
 	d.vendor, d.product = printable(standard[8:16]), printable(standard[16:32])
 	// INQUIRY leaves unit attentions pending. A reservation may exclude this login, which has not registered yet.
-	if err := u.testReady(ctx); err != nil && !conflicts(err) {
+	err = u.testReady(ctx)
+	if d.excluded = conflicts(err); err != nil && !d.excluded {
 		return d, err
 	}
 	if d.identity, err = u.identity(ctx); err != nil {

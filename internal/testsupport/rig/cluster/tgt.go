@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,9 +22,12 @@ type TGT struct {
 	Target string
 	LUN    uint16
 	PID    int
+	// Image is the file behind the logical unit.
+	Image string
 
+	opt     TGTOptions
 	control int
-	cmd     *exec.Cmd
+	process *os.Process
 	exit    chan struct{}
 }
 
@@ -36,6 +40,12 @@ type TGTOptions struct {
 	WriteThrough bool
 	// CHAPUser and CHAPSecret, when not empty, are required of initiators.
 	CHAPUser, CHAPSecret string
+	// MutualUser and MutualSecret, when not empty, authenticate the target.
+	MutualUser, MutualSecret string
+	// BlockSize is the size of a logical block; 0 means 512 bytes.
+	BlockSize int
+	// Thick turns thin provisioning off.
+	Thick bool
 }
 
 // StartTGT starts tgtd in the foreground mode with a control port of its own.
@@ -55,38 +65,50 @@ func StartTGT(ctx context.Context, opt TGTOptions) (*TGT, error) {
 	if err := errors.Join(f.Truncate(opt.Size), f.Close(), os.MkdirAll("/var/run/tgtd", 0o755)); err != nil {
 		return nil, err
 	}
-	log, err := os.Create(filepath.Join(opt.Dir, "tgtd.log"))
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = log.Close() }()
 	t := &TGT{
-		Portal: fmt.Sprintf("127.0.0.1:%d", port), Target: "iqn.2026-11.dev.ashlar.test:tgt", LUN: 1,
-		control: port, exit: make(chan struct{}),
+		Portal: fmt.Sprintf("127.0.0.1:%d", port), Target: "iqn.2026-11.dev.ashlar.test:tgt", LUN: 1, Image: img,
+		opt: opt, control: port,
 	}
-	t.cmd = exec.Command("tgtd", "-f", "-C", strconv.Itoa(t.control), "--iscsi", "portal="+t.Portal) //nolint:noctx // stopped by Stop
-	t.cmd.Stdout, t.cmd.Stderr = log, log
-	t.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	if err := t.cmd.Start(); err != nil {
+	if err := t.Start(ctx); err != nil {
 		return nil, err
-	}
-	t.PID = t.cmd.Process.Pid
-	go func() { defer close(t.exit); _ = t.cmd.Wait() }()
-	if err := t.configure(ctx, opt, img); err != nil {
-		return nil, errors.Join(err, t.Stop())
 	}
 	return t, nil
 }
 
+// Start starts tgtd again after Stop, at the same address and with the same file. It has lost all reservations.
+func (t *TGT) Start(ctx context.Context) error {
+	log, err := os.OpenFile(filepath.Join(t.opt.Dir, "tgtd.log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = log.Close() }()
+	cmd := exec.Command("tgtd", "-f", "-C", strconv.Itoa(t.control), "--iscsi", "portal="+t.Portal) //nolint:noctx // stopped by Stop
+	cmd.Stdout, cmd.Stderr = log, log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	exit := make(chan struct{})
+	t.PID, t.process, t.exit = cmd.Process.Pid, cmd.Process, exit
+	go func() { defer close(exit); _ = cmd.Wait() }()
+	if err := t.configure(ctx); err != nil {
+		return errors.Join(err, t.Stop())
+	}
+	return nil
+}
+
 // configure makes the target through tgtadm.
-func (t *TGT) configure(ctx context.Context, opt TGTOptions, img string) error {
+func (t *TGT) configure(ctx context.Context) error {
 	if err := AwaitPort(ctx, t.Portal, 10*time.Second); err != nil {
 		return err
 	}
+	opt := t.opt
 	steps := [][]string{
 		{"--mode", "target", "--op", "new", "--tid", "1", "-T", t.Target},
-		{"--mode", "logicalunit", "--op", "new", "--tid", "1", "--lun", "1", "-b", img},
-		{"--mode", "logicalunit", "--op", "update", "--tid", "1", "--lun", "1", "--params", "thin_provisioning=1"},
+		{"--mode", "logicalunit", "--op", "new", "--tid", "1", "--lun", "1", "-b", t.Image, "--blocksize", strconv.Itoa(cmp.Or(opt.BlockSize, 512))},
+	}
+	if !opt.Thick {
+		steps = append(steps, []string{"--mode", "logicalunit", "--op", "update", "--tid", "1", "--lun", "1", "--params", "thin_provisioning=1"})
 	}
 	if opt.WriteThrough {
 		steps = append(steps, []string{
@@ -99,17 +121,30 @@ func (t *TGT) configure(ctx context.Context, opt TGTOptions, img string) error {
 			[]string{"--mode", "account", "--op", "new", "--user", opt.CHAPUser, "--password", opt.CHAPSecret},
 			[]string{"--mode", "account", "--op", "bind", "--tid", "1", "--user", opt.CHAPUser})
 	}
+	if opt.MutualUser != "" {
+		steps = append(steps,
+			[]string{"--mode", "account", "--op", "new", "--user", opt.MutualUser, "--password", opt.MutualSecret},
+			[]string{"--mode", "account", "--op", "bind", "--tid", "1", "--user", opt.MutualUser, "--outgoing"})
+	}
 	steps = append(steps, []string{"--mode", "target", "--op", "bind", "--tid", "1", "-I", "ALL"})
 	for _, args := range steps {
-		args = append([]string{"-C", strconv.Itoa(t.control), "--lld", "iscsi"}, args...)
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		out, err := exec.CommandContext(ctx, "tgtadm", args...).CombinedOutput()
-		cancel()
-		if err != nil {
-			return fmt.Errorf("tgtadm %v: %w\n%s", args, err, out)
+		if _, err := t.Admin(ctx, args...); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// Admin runs tgtadm for this tgtd, and returns its output. The target has the id 1.
+func (t *TGT) Admin(ctx context.Context, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	args = append([]string{"-C", strconv.Itoa(t.control), "--lld", "iscsi"}, args...)
+	out, err := exec.CommandContext(ctx, "tgtadm", args...).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("tgtadm %v: %w\n%s", args, err, out)
+	}
+	return string(out), nil
 }
 
 // URL is the logical unit.
@@ -117,7 +152,7 @@ func (t *TGT) URL() string { return fmt.Sprintf("iscsi://%s/%s/%d", t.Portal, t.
 
 // Stop kills tgtd, which ignores SIGTERM while it has a target.
 func (t *TGT) Stop() error {
-	_ = syscall.Kill(t.PID, syscall.SIGKILL)
+	_ = t.process.Kill()
 	select {
 	case <-t.exit:
 		return nil
