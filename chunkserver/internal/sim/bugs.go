@@ -134,6 +134,16 @@ const (
 	LeaseInPause
 	// TermUnchecked: a voter confirms a read although it is in a later term.
 	TermUnchecked
+	// SupplyOverwrites: a SUPPLY also writes the blocks that are filled.
+	SupplyOverwrites
+	// SupplyUnnumbered: a SUPPLY of an earlier fill takes effect.
+	SupplyUnnumbered
+	// LostSupplied: a SUPPLY writes the blocks that a salvage has lost.
+	LostSupplied
+	// SupplyForgetsExchange: a SUPPLY counts as a change, which ends the exchanges in its range.
+	SupplyForgetsExchange
+	// UnfilledForgotten: the rejection of a command that needs an unfilled block is not stored.
+	UnfilledForgotten
 	// ListedUnconfirmed: two voters are listed as current without a confirmation.
 	ListedUnconfirmed
 	// OneVoterAsked: two voters are listed on the report of one.
@@ -179,6 +189,7 @@ var bugNames = [bugs]string{
 	"StagingTakenAsCurrent", "StagingNotSynced",
 	"VersionsNotRelocated", "FreedBeforeDurable", "OverwrittenExchanged",
 	"ChecksumProves", "ReadUnpinned", "LeaseInPause", "TermUnchecked",
+	"SupplyOverwrites", "SupplyUnnumbered", "LostSupplied", "SupplyForgetsExchange", "UnfilledForgotten",
 	"ListedUnconfirmed", "OneVoterAsked", "RevisionUnreported", "UnsettledListed", "OldReportBelieved", "ThirdVoterWhileListed",
 	"ThirdVoterUnreported", "ListedVoterRemoved", "LateOrderObeyed", "CampaignAtOnce", "RestoredListKept", "TakeoverUnfenced",
 	"WitnessReverted", "RecordNotResumed", "StaleCopyServes",
@@ -190,6 +201,9 @@ func (b Bug) String() string { return bugNames[b] }
 func (b Bug) aging() bool {
 	return b >= VersionsNotRelocated && b <= OverwrittenExchanged || b == ReadUnpinned
 }
+
+// fills reports whether the bug needs a fill.
+func (b Bug) fills() bool { return b >= SupplyOverwrites && b <= UnfilledForgotten }
 
 // pauses reports whether the bug needs a clock that stands still. The other bugs run on bare metal, where no confirmation
 // hides a mistake of the lease.

@@ -32,8 +32,9 @@
 // # Deliberate bugs
 //
 // Most bugs change how a chunkserver uses its disk, clock, network or clients. Those inside the lease, the applier,
-// the raft node and the block store are patches of the source text (patches_test.go), for which TestSimBugs builds a binary
-// each. Each bug from ListedUnconfirmed on omits one rule of pools with two replicas (internal/control/takeover),
+// the state machine, the raft node and the block store are patches of the source text (patches_test.go),
+// for which TestSimBugs builds a binary each.
+// Each bug from ListedUnconfirmed on omits one rule of pools with two replicas (internal/control/takeover),
 // mostly in the metaserver.
 //
 // Some bugs need rare situations, which the simulation creates on purpose:

@@ -10,6 +10,7 @@ import (
 
 const (
 	applyDir     = "chunkserver/internal/apply"
+	copysetDir   = "chunkserver/internal/copyset"
 	raftnodeDir  = "chunkserver/internal/raftnode"
 	storeDir     = "storage/blockstore"
 	contentDir   = "storage/blockstore/internal/content"
@@ -34,6 +35,14 @@ var patches = map[Bug][]planted.Edit{
 		{Dir: applyDir, Old: "(named || c.spanOf(", New: "(true || named || c.spanOf("},
 		{Dir: applyDir, Old: "case q.version != 0:\n\t\treturn sameVersion", New: "case true:\n\t\treturn sameVersion"},
 	},
+
+	SupplyOverwrites: {{Dir: storeDir, Old: "case !e.Lost:", New: "case !e.Lost && false:"}},
+	SupplyUnnumbered: {{Dir: copysetDir, Old: "case uint64(c.Seq) != now.rebased:", New: "case false:"}},
+	LostSupplied:     {{Dir: copysetDir, Old: "case !now.base.Unfilled():", New: "case false:"}},
+	SupplyForgetsExchange: {{
+		Dir: copysetDir, Old: "return supply(c, &now, d)", New: "if v := s.volumes[id]; v != nil {\nv.changed(c)\n}\nreturn supply(c, &now, d)",
+	}},
+	UnfilledForgotten: {{Dir: copysetDir, Old: "out = v.missing()", New: "return v.withFill(v.missing()), nil"}},
 
 	MergeNotRepeated: {{Dir: storeDir, Old: "independent := !in.Borrows()", New: "independent := true"}},
 	KeptFreed:        {{Dir: storeDir, Old: "if !in.Borrows() {\n\t\tall, err :=", New: "if true {\n\t\tall, err :="}},

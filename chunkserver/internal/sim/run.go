@@ -28,6 +28,8 @@ type Options struct {
 	// Lags makes a replica with damaged blocks lag while clones are flattened and their bases deleted. It implies
 	// Clones.
 	Lags bool
+	// Fills keeps filling a volume from a source while hosts use it. A bug in fills implies it.
+	Fills bool
 	// Uneven makes the disks small and of different sizes, and fills them. With Steady, there are no other faults.
 	Uneven, Steady bool
 	// Salvage loses the quorum of a copyset, and salvages it. A bug in salvages implies it.
@@ -108,6 +110,12 @@ func (o *Options) choose() *cluster.Plan {
 	}
 	if lags {
 		p.WithLags()
+	}
+	if o.Fills || o.Bug.fills() {
+		p.WithFills()
+	}
+	if o.Bug.fills() {
+		p.Cure()
 	}
 	if o.Uneven {
 		p.WithUneven(o.Seed)
@@ -292,6 +300,9 @@ func (s *simulation) live() {
 	if s.Plan.Clones {
 		s.checker.Cloner = cluster.StartCloner(s.Cluster)
 	}
+	if s.Plan.Fills {
+		s.StartSupplier()
+	}
 	if s.Plan.CatchUps {
 		s.StartScatterer()
 	}
@@ -348,5 +359,5 @@ func (s *simulation) enough() bool {
 	if s.opts.Flood && !s.Quiet && s.Now < cluster.FloodLasts {
 		return false
 	}
-	return s.Done() && (!s.Plan.Changes || s.Meta.Moved()) && (s.Quiet || s.Scatterer.Enough() && s.Ager.Enough())
+	return s.Done() && (!s.Plan.Changes || s.Meta.Moved()) && (s.Quiet || s.Scatterer.Enough() && s.Ager.Enough() && s.Supplier.Enough())
 }

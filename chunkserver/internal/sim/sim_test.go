@@ -117,6 +117,18 @@ func TestSimLags(t *testing.T) {
 	simulate(t, Options{Cuts: true, Clones: true, Lags: true}, seedsClones)
 }
 
+// TestSimFills has hosts use a volume that is being filled, with three replicas and with two.
+func TestSimFills(t *testing.T) {
+	testenv.Slow(t)
+	simulate(t, Options{Fills: true}, seedsCuts)
+	first := number(t, "SIM_SEED", 1)
+	for seed := first; seed < first+number(t, "SIM_SEEDS", seedsLags) && !testenv.Race; seed++ {
+		if r := run(t, Options{Seed: seed, Fills: true, Pair: true}); r.Err != nil {
+			t.Errorf("seed %d with two replicas: %v", seed, r.Err)
+		}
+	}
+}
+
 // TestSimSalvage loses the quorum of a copyset at a random moment, and salvages it while the lost chunkservers return.
 func TestSimSalvage(t *testing.T) {
 	testenv.Slow(t)
@@ -126,7 +138,7 @@ func TestSimSalvage(t *testing.T) {
 // simulate runs the seeds that the environment selects. seeds is their number if only SIM_SEED is set.
 func simulate(t *testing.T, o Options, seeds uint64) {
 	switch {
-	case testing.Short() && (o.Cuts || o.Salvage):
+	case testing.Short() && (o.Cuts || o.Salvage || o.Fills):
 		seeds = seedsShort
 	case testing.Short():
 		seeds = seedsBrief
@@ -135,7 +147,7 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 	switch {
 	case testenv.Race:
 		n = 1
-	case os.Getenv("SIM_SEED") == "" && o.Lags:
+	case os.Getenv("SIM_SEED") == "" && (o.Lags || o.Fills):
 		n = seedsLags
 	case os.Getenv("SIM_SEED") == "":
 		n = seedsShort
@@ -161,6 +173,9 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 	}
 	if n >= seedsShort && o.Clones && min(sum.Clones, sum.Rollbacks, sum.Flattens) == 0 {
 		t.Error("nothing was cloned, rolled back, or flattened")
+	}
+	if o.Fills && sum.Fetches == 0 {
+		t.Error("nothing was fetched")
 	}
 	if n >= seedsShort && o.Salvage && (sum.SalvagesCurrent == 0 || sum.SalvagesCurrent == sum.Salvages) {
 		t.Error("the survivors of salvages were not both current and behind")
@@ -256,6 +271,7 @@ var seeds = [bugs]uint64{
 	WriteUnrecorded: 1, EqualChecksumKept: 5, KeptFreed: 1, KeptNotDurable: 23, MergeNotRepeated: 6, HaveTooNew: 7,
 	StagingTakenAsCurrent: 5, StagingNotSynced: 9, VersionsNotRelocated: 1, FreedBeforeDurable: 28, OverwrittenExchanged: 1,
 	ChecksumProves: 4, ReadUnpinned: 1, LeaseInPause: 4, TermUnchecked: 3,
+	SupplyOverwrites: 1, SupplyUnnumbered: 1, LostSupplied: 1, SupplyForgetsExchange: 1, UnfilledForgotten: 1,
 	ListedUnconfirmed: 4, OneVoterAsked: 21, RevisionUnreported: 14, UnsettledListed: 143, OldReportBelieved: 3, ThirdVoterWhileListed: 28,
 	ThirdVoterUnreported: 132, ListedVoterRemoved: 1, LateOrderObeyed: 10, CampaignAtOnce: 4, RestoredListKept: 1, TakeoverUnfenced: 3,
 	WitnessReverted: 8, RecordNotResumed: 19, StaleCopyServes: 5,

@@ -25,6 +25,8 @@
 //   - The history of each chunk is linearizable as one register of all its sectors, including compare and write
 //     (history.go). So no acknowledged operation is lost, none takes partial effect, and a command of an old epoch
 //     changes nothing once the new one is known.
+//   - So is the history of each fill, from the content of its source on. The duplicate of a rejected command has no effect,
+//     and a lost block is never supplied (cluster.Supplier).
 //   - If a copyset loses its majority, or a block loses all its good copies (loss.go), the history of the completed
 //     operations is still linearizable. Only disks that destroy data excuse a lost block; read errors never do.
 //   - With two replicas, both are listed again, and either one alone then serves everything.
@@ -124,6 +126,9 @@ func (k *Checker) Check() {
 		for _, c := range k.Clients {
 			c.Leave()
 		}
+		if k.Supplier != nil {
+			k.Supplier.Leave()
+		}
 	}
 	k.judge()
 }
@@ -144,7 +149,7 @@ func (k *Checker) missing() string {
 }
 
 func (k *Checker) loadDone() bool {
-	return k.Done() && k.Meta.Moved() && k.cutsDone() && k.Scatterer.Done() && k.Ager.Done()
+	return k.Done() && k.Meta.Moved() && k.cutsDone() && k.Scatterer.Done() && k.Ager.Done() && k.Supplier.Done()
 }
 
 func (k *Checker) cutsDone() bool {
@@ -290,7 +295,11 @@ func (k *Checker) judge() {
 	if v := k.Salvage; v != nil && v.At != 0 {
 		k.salvaged(v)
 	}
-	for _, s := range k.Sets {
+	all := k.Sets
+	if k.Supplier != nil {
+		all = slices.Concat(all, k.Supplier.Fills)
+	}
+	for _, s := range all {
 		switch err := checkHistory(s.History); {
 		case errors.Is(err, linearizability.ErrWrong):
 			for _, o := range s.History {

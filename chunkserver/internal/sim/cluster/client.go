@@ -91,7 +91,7 @@ func (c *Client) command(s *Copyset, o *Operation) copyset.Command {
 
 // One executes an operation and adds it to the history.
 func (c *Client) One(s *Copyset, o *Operation) {
-	if o.Kind == copyset.OpCompareAndWrite {
+	if o.Kind == copyset.OpCompareAndWrite && o.Expect == nil {
 		// The client expects the content that it has just read. That may have changed when the command arrives.
 		r := &Operation{First: o.First, N: o.N}
 		c.One(s, r)
@@ -158,6 +158,8 @@ func (c *Client) repeat(s *Copyset, o *Operation) bool {
 		case r.Status == multiraft.Done && r.Outcome.Code == copyset.OK, r.Status == multiraft.Done && r.Outcome.Code == copyset.Miscompare:
 			o.Out = r.Outcome
 			return true
+		case r.Status == multiraft.Done && r.Outcome.Code == copyset.Unfilled:
+			c.fetch(s, o, r.Outcome.Cut)
 		case r.Status == multiraft.Done && r.Outcome.Code == copyset.Held:
 			o.HeldBy = append(o.HeldBy, r.Outcome.Cut)
 			c.cl.Sleep(1 + time.Duration(c.rng.Int64N(int64(callMin))))

@@ -66,6 +66,7 @@ type Cluster struct {
 	Cutter    *Cutter
 	Scatterer *Scatterer              // nil without Plan.CatchUps
 	Ager      *Ager                   // nil without Plan.Aging
+	Supplier  *Supplier               // nil without Plan.Fills
 	Salvage   *Salvage                // nil without one
 	Pair      *Pair                   // nil without Plan.Pair
 	access    layout.AccessGeneration // of new clients; a salvage raises it

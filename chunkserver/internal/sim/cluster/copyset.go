@@ -28,6 +28,8 @@ type Copyset struct {
 	// salvaged: it has lost its quorum, and another Copyset with its id has taken its place.
 	salvaged bool
 	History  []*Operation
+	// source is nil unless the chunk is being filled.
+	source *source
 }
 
 // Peers lists the current and joining peers in order.

@@ -83,6 +83,8 @@ type Plan struct {
 	Clones bool
 	// Lags: a replica with damaged blocks lags while clones are flattened and their bases deleted.
 	Lags bool
+	// Fills: a Supplier fills a volume that hosts use.
+	Fills bool
 	// Salvage: the only copyset loses its quorum and is salvaged. Chunkservers also start without a metaserver.
 	Salvage bool
 	// Damaged: a Damage alters blocks at rest.
@@ -212,6 +214,21 @@ func (p *Plan) WithLags() {
 	p.Clients = 1
 	p.Operations = 4 * p.Operations
 	p.Moves = false
+}
+
+// WithFills adds fills to the plan. They need a good copy of each block.
+func (p *Plan) WithFills() {
+	p.Fills = true
+	p.NemesisMax = 3 * p.NemesisMax // a fill has many steps
+	p.Copysets = 1
+	p.Clients = 1
+	p.Versions = false
+	p.Sick = min(p.Sick, 1)
+	p.Hopeless = false
+	if p.Ill == Healthy && !p.Copies && p.Operations%3 == 0 {
+		p.Ill = Flips
+		p.Sick = 1
+	}
 }
 
 // WithSalvage adds a salvage to the plan. The clients are still busy at the time of the loss.

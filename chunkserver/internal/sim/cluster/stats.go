@@ -42,6 +42,8 @@ type Stats struct {
 	Cuts, CutsFailed int
 	// Clones, and their Rollbacks and Flattens.
 	Clones, Rollbacks, Flattens int
+	// Fills, and the Fetches of their hosts.
+	Fills, Fetches int
 	// Damages by faulty disks, disks that were temporarily Full, Refusals of writes by full disks.
 	Damages, Full, Refusals int
 	// AllSlow runs checked progress while all disks were slow.
@@ -74,7 +76,7 @@ func (s *Stats) counts() []*int {
 		&s.Operations, &s.Moves, &s.Crashes, &s.PowerCuts, &s.Refused, &s.Partitions, &s.Pauses, &s.Skips, &s.Transfers, &s.Faults,
 		&s.Packets, &s.Lost, &s.Doubled, &s.DiskChanges, &s.Images, &s.Installed, &s.Repaired, &s.Replaced, &s.Digests,
 		&s.Gathered, &s.Versions, &s.Cuts, &s.CutsFailed, &s.Clones, &s.Rollbacks, &s.Flattens, &s.Damages, &s.Full, &s.Refusals, &s.PutBack, &s.Hopeless, &s.Unchecked,
-		&s.Salvages, &s.SalvagesCurrent, &s.Irreparable, &s.AllSlow,
+		&s.Salvages, &s.SalvagesCurrent, &s.Irreparable, &s.AllSlow, &s.Fills, &s.Fetches,
 		&s.Added, &s.Removed, &s.ReplacedInPlace, &s.OnlyReplicaMoves, &s.TakenBack, &s.FailedReads,
 		&s.Interrupted, &s.Kept, &s.Resumed, &s.ResumedAfterRestart, &s.Trims,
 		&s.Returned, &s.Rewritten, &s.Evacuated, &s.ReturnedFull, &s.RewrittenFull,
@@ -102,7 +104,7 @@ func (s *Stats) String() string {
 		"%d pauses of machines (%d held in a gateway), %d reads waited for a quorum, "+
 		"%d direct reads (%d more of a deposed leader, %d failed), "+
 		"%d blocks gathered (of %d returned, %d rewritten and %d evacuated; %d returned and %d rewritten on full disks), "+
-		"%d versions, %d cuts (%d more failed), %d clones (%d rollbacks, %d flattens), "+
+		"%d versions, %d cuts (%d more failed), %d clones (%d rollbacks, %d flattens), %d fills (%d fetches), "+
 		"%d damages of disks (%d runs beyond repair), %d repairs, %d full disks (%d refusals), "+
 		"%d takeovers (%d planned, %d overdue, %d quiesced), %d lists of two, %d third voters, %d failovers, %d restores, %d stale copies accepted, "+
 		"%d runs on slow disks, %d older copies, %d salvages (%d from a current survivor), %d not checked; %v simulated",
@@ -113,7 +115,7 @@ func (s *Stats) String() string {
 		s.MachinePauses, s.HeldInGateway, s.ReadsAwaitingQuorum,
 		s.DirectReads, s.DirectReadsDeposed, s.DirectReadsFailed,
 		s.Gathered, s.Returned, s.Rewritten, s.Evacuated, s.ReturnedFull, s.RewrittenFull,
-		s.Versions, s.Cuts, s.CutsFailed, s.Clones, s.Rollbacks, s.Flattens, s.Damages, s.Hopeless, s.Repaired, s.Full, s.Refusals,
+		s.Versions, s.Cuts, s.CutsFailed, s.Clones, s.Rollbacks, s.Flattens, s.Fills, s.Fetches, s.Damages, s.Hopeless, s.Repaired, s.Full, s.Refusals,
 		s.Takeovers, s.PlannedTakeovers, s.OverdueTakeovers, s.QuiescedTakeovers, s.Listings, s.ThirdVoters, s.Failovers, s.Restores, s.StaleAccepted,
 		s.AllSlow, s.PutBack, s.Salvages, s.SalvagesCurrent, s.Unchecked, s.Time.Round(time.Second))
 }
