@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/vpd"
 	"github.com/ashlar-storage/ashlar/gateway/internal/volumes"
+	"github.com/ashlar-storage/ashlar/internal/control/diskid"
 	"github.com/ashlar-storage/ashlar/internal/control/naa"
 	"github.com/ashlar-storage/ashlar/internal/control/productid"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
@@ -146,10 +147,15 @@ const productRevision = "0001"
 // atomicBlocks is the maximum length of a WRITE ATOMIC in logical blocks, unless the stripe unit is shorter.
 const atomicBlocks = 256
 
+// keptSerialMax limits the serial number of a LUN of another SAN, in bytes.
+const keptSerialMax = 4096
+
 func newUnit(v *metav1.Volume) lu.Config {
+	serial := v.GetIdentity().GetSerial()
 	u := lu.Config{
 		Identity: vpd.Identity{
 			Serial: v.GetSerial(), Vendor: vpd.DefaultVendor, Product: productid.Of(v), Revision: productRevision,
+			KeptSerial: string(serial[:min(len(serial), keptSerialMax)]), KeptDesignators: string(slices.Concat(diskid.Kept(v)...)),
 		},
 		Capacity: int64(v.GetSize()), BlockLength: int(v.GetLogicalBlock()), Limits: lu.DefaultLimits(),
 		Content: lu.Content{Rollbacks: v.GetRollbacks(), Changing: v.GetState() == metav1.VolumeState_VOLUME_STATE_ROLLING_BACK},

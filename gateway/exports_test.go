@@ -179,3 +179,12 @@ func TestExportedPathsOfGatewayThatSeemsDown(t *testing.T) {
 		}
 	}
 }
+
+// TestExportedIdentity: a kept identity reaches the logical unit, without its malformed designators.
+func TestExportedIdentity(t *testing.T) {
+	const designator = "\x01\x03\x00\x08\x30naa-of8"
+	kept := &metav1.DiskIdentity{Serial: []byte("  beaf11"), Designators: [][]byte{[]byte(designator[:6]), []byte(designator)}}
+	if id := newUnit(&metav1.Volume{Identity: kept}).Identity; id.KeptSerial != "  beaf11" || id.KeptDesignators != designator {
+		t.Errorf("the identity is %q", id)
+	}
+}

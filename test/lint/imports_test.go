@@ -223,6 +223,7 @@ var apiImporters = []string{
 	"gateway",
 	"gateway/gotgt",
 	"gateway/internal/handoverstate", // its messages contain the exports and the queued requests
+	"gateway/internal/fetch",
 	"gateway/internal/volumes",
 	"storage/volume",
 	"internal/backup/volumeio/...",
@@ -253,6 +254,7 @@ var apiImporters = []string{
 	"internal/hosts/csi/...",
 	"internal/control/apistate",
 
+	"internal/control/diskid",
 	"internal/control/etcdcontacts",
 	"internal/control/etcdwire",
 	"internal/control/outage",

@@ -22,7 +22,7 @@ func (a *attachment) inquiryVPD(c *Command, page byte, allocation uint64) {
 	case vpd.PageSupported:
 		p = append(p, vpdPages[:]...)
 	case vpd.PageSerial:
-		p = append(p, id.Serial...)
+		p = vpd.AppendSerial(p, id)
 	case vpd.PageIdentification:
 		p = vpd.AppendIdentification(p, id, a.nexus.config.TargetPort)
 	case vpd.PageExtended:

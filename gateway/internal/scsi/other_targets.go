@@ -11,9 +11,9 @@ import (
 // OtherTargets are the logical units that a nexus' copies may access beyond its own, as of one moment. Two values are
 // equal if nothing has changed between their moments.
 type OtherTargets interface {
-	// Find returns the logical unit with a NAA designator. It returns nil unless the nexus could access the logical unit
-	// at that moment, and still can. It does not block.
-	Find(naa []byte) *OtherUnit
+	// Find returns the logical unit with a designator of the given type. It returns nil unless the nexus could access the
+	// logical unit at that moment, and still can. It does not block.
+	Find(kind byte, value []byte) *OtherUnit
 }
 
 // OtherUnit is a logical unit of another target.

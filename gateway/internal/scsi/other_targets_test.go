@@ -14,7 +14,7 @@ import (
 // oneOther has one logical unit.
 type oneOther struct{ unit OtherUnit }
 
-func (o *oneOther) Find([]byte) *OtherUnit { return &o.unit }
+func (o *oneOther) Find(byte, []byte) *OtherUnit { return &o.unit }
 
 // elsewhere moves the second logical unit to another target, and returns a copy to it that has arrived.
 func (r *copyRig) elsewhere() *Command {

@@ -126,13 +126,13 @@ func (m copyBackend) unit() *thirdparty.Unit {
 	return u
 }
 
-// copyUnits returns how c finds the logical unit of a NAA designator. If several LUNs of the nexus lead to it, a writable
+// copyUnits returns how c finds the logical unit of a designator. If several LUNs of the nexus lead to it, a writable
 // one is preferred. Other targets count only if none does, so a read-only LUN stays read-only for its sessions.
 func (n *Nexus) copyUnits(c *Command) thirdparty.Find {
-	return func(naa []byte) *thirdparty.Unit {
+	return func(kind byte, value []byte) *thirdparty.Unit {
 		var found *attachment
 		for _, a := range n.view.Load().sorted {
-			if id := a.unit.Config().Identity.NAA; string(id[:]) == string(naa) && (found == nil || found.readOnly) {
+			if a.unit.Identity().Has(kind, value) && (found == nil || found.readOnly) {
 				found = a
 			}
 		}
@@ -142,7 +142,7 @@ func (n *Nexus) copyUnits(c *Command) thirdparty.Find {
 		if c.arrival.others == nil {
 			return nil
 		}
-		other := c.arrival.others.Find(naa)
+		other := c.arrival.others.Find(kind, value)
 		if other == nil {
 			return nil
 		}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -833,4 +834,29 @@ func FuzzThirdPartyCopy(f *testing.F) {
 			t.Fatal("a hidden logical unit was reached")
 		}
 	})
+}
+
+// TestKeptIdentity: a logical unit reports the identity of another SAN's LUN with its own ports, and copies find it by that.
+func TestKeptIdentity(t *testing.T) {
+	const designators = "\x02\x01\x00\x04IET " + "\x01\x03\x00\x08\x30naa-of8" + "\x01\x02\x00\x08an EUI64"
+	config := testConfig(copyBlocks, 512)
+	config.Identity.KeptSerial = strings.Repeat(" ", 30) + "beaf11"
+	config.Identity.KeptDesignators = designators
+	r := &copyRig{rig: newRig(t, config)}
+	if got := r.run("12 01 80 0100 00").DataIn; string(got[4:]) != config.Identity.KeptSerial {
+		t.Errorf("page 80h is %q", got)
+	}
+	if got := r.run("12 01 83 0100 00").DataIn; !strings.HasPrefix(string(got[4:]), designators+"\x51\x94") {
+		t.Errorf("page 83h is %q", got)
+	}
+
+	for i, d := range []string{designators[8:20], designators[20:], "\x01\x03\x00\x08\x30another"} {
+		named := cscd(r.unit)
+		clear(named[4:28])
+		copy(named[4:], d)
+		c := r.copied(copyList(byte(i), [][]byte{named}, blocksSegment(0, 0, 8, 0, 8)))
+		if known := strings.Contains(designators, d); (c.Status == sam.StatusGood) != known {
+			t.Errorf("a copy from %q has the status %v", d, c.Status)
+		}
+	}
 }

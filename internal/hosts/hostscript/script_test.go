@@ -5,9 +5,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"unicode"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -194,5 +196,43 @@ func TestReachableGateways(t *testing.T) {
 	})
 	if !slices.Equal(gateways, []*metav1.Gateway{good}) || len(notes) != 4 {
 		t.Errorf("%v %q", gateways, notes)
+	}
+}
+
+// TestKeptIdentity: each script knows a volume by the name that its system derives from a kept identity. Linux's finds the path
+// in a copy of sysfs, and takes it for a part of the multipath device.
+func TestKeptIdentity(t *testing.T) {
+	for _, c := range []struct{ designator, sysfs, wwid, esxi, windows string }{
+		{"\x01\x03\x00\x08\x50\xab345678", "naa.50ab333435363738", "350ab333435363738", "50ab333435363738", "50AB333435363738"},
+		{"\x01\x02\x00\x0812345678", "eui.3132333435363738", "23132333435363738", "eui.3132333435363738", "3132333435363738"},
+		{"\x02\x01\x00\x08IET  1\x00\x00", `t10.IET  1\0\0`, "1IET_1", "t10.IET__10000", "IET  1"},
+	} {
+		v := awkwardValues()
+		v.volumes = []*metav1.Volume{{Name: "db", Identity: &metav1.DiskIdentity{Designators: [][]byte{[]byte(c.designator)}}}}
+		if !strings.Contains(esxiScript(v), "volumes='"+c.esxi+" db'") || !strings.Contains(windowsScript(v), "'"+c.windows+"' = 'db'") {
+			t.Errorf("%s: ESXi's or Windows' script has another name", c.sysfs)
+		}
+
+		dir := t.TempDir()
+		const unit, block = "device/target1/1:0/", "device/target1/1:0/block/sdx/"
+		files := fstest.MapFS{
+			unit + "wwid": {Data: []byte(c.sysfs)}, block + "size": {Data: []byte("8")},
+			block + "holders/dm-0/dm/uuid": {Data: []byte("mpath-" + c.wwid)}, block + "holders/dm-0/dm/name": {Data: []byte("map")},
+		}
+		if err := os.CopyFS(dir, files); err != nil {
+			t.Fatal(err)
+		}
+		script, parts := linuxScript(v), ""
+		for _, pattern := range []string{`volumes=.*`, `find_wwid\(\).*`, `(?s)value\(\).*?\n\}`, `(?s)paths\(\).*?\n\)`} {
+			parts += regexp.MustCompile(`\n`+pattern).FindString(script)
+		}
+		sh := exec.CommandContext(t.Context(), "sh", "-c", parts+`
+			multipath() { :; }; multipathd() { :; }; sessions() { echo at . LOGGED_IN; }
+			set -- $(paths); echo "$2 db" "$4"; echo "$volumes" /dev/mapper/map`)
+		sh.Dir = dir
+		out, err := sh.CombinedOutput()
+		if lines := strings.Split(string(out), "\n"); err != nil || len(lines) != 3 || lines[0] != lines[1] {
+			t.Errorf("%s: the path and the volume are\n%s%v", c.sysfs, out, err)
+		}
 	}
 }

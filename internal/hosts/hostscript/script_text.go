@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/ashlar-storage/ashlar/internal/control/diskid"
 	"github.com/ashlar-storage/ashlar/internal/control/productid"
 	"github.com/ashlar-storage/ashlar/internal/hosts/host"
 )
@@ -67,19 +68,39 @@ $howToGive = 'put it at the end of the first line that sets $given, in single qu
 
 func linuxScript(v *scriptValues) string {
 	config := strings.ReplaceAll(host.MultipathConfig, "\t", "    ") // a pasted tab would start a completion
-	return shellScript(v, "multipath="+string(v.multipath)+"\n"+
+	var wwids strings.Builder
+	for _, volume := range v.volumes {
+		if names := diskid.Of(volume); names.WWID != "3"+linuxKey(names) {
+			fmt.Fprintf(&wwids, "%s) wwid=%s ;; ", quoteShell(linuxKey(names)), quoteShell(names.WWID))
+		}
+	}
+	return shellScript(v, linuxKey, "find_wwid() { case $1 in "+wwids.String()+"*) wwid=3$1 ;; esac; }\n"+
+		"multipath="+string(v.multipath)+"\n"+
 		"multipath_file="+quoteShell(host.MultipathConfigFile)+"\n"+
 		"multipath_keywords="+quoteShell(host.MultipathNewKeywords)+"\n"+
 		"multipath_text="+quoteShell(strings.TrimSuffix(config, "\n"))+"\n", linuxText)
 }
 
+// linuxKey returns the word by which the script knows a volume's disks. The function paths derives it from sysfs in the same way.
+func linuxKey(n diskid.Names) string {
+	return strings.Map(func(r rune) rune {
+		if r > unicode.MaxASCII || r != '.' && !unicode.IsLetter(r) && !unicode.IsDigit(r) {
+			return -1
+		}
+		return r
+	}, strings.TrimPrefix(n.Kernel, "naa."))
+}
+
+// esxiKey is like linuxKey.
+func esxiKey(n diskid.Names) string { return strings.TrimPrefix(n.ESXi, "naa.") }
+
 func esxiScript(v *scriptValues) string {
-	return shellScript(v, "find_adapter() { "+findESXiAdapter+"; }\n", esxiText)
+	return shellScript(v, esxiKey, "find_adapter() { "+findESXiAdapter+"; }\n", esxiText)
 }
 
 // shellScript returns a script for the POSIX shell. Its arguments are the portals, and its function "credentials" sets the
 // CHAP settings of $initiator.
-func shellScript(v *scriptValues, systemValues, systemText string) string {
+func shellScript(v *scriptValues, key func(diskid.Names) string, systemValues, systemText string) string {
 	s := fmt.Sprintf("#!/bin/sh\n%s(\ntarget=%s\ngroup=%s\nset --", scriptComment, quoteShell(v.target), quoteShell(v.group))
 	for _, p := range v.portals {
 		s += " " + quoteShell(p.String())
@@ -106,7 +127,7 @@ func shellScript(v *scriptValues, systemValues, systemText string) string {
 		others = append(others, p.String())
 	}
 	for _, volume := range v.volumes {
-		volumes = append(volumes, fmt.Sprintf("%x %s", volume.GetNaa(), volume.GetName()))
+		volumes = append(volumes, key(diskid.Of(volume))+" "+volume.GetName())
 	}
 	return s + "\ncredentials() {\n  case $initiator in\n" + cases.String() + unknown + "  esac\n}\n" +
 		"volumes=" + quoteShell(strings.Join(volumes, "\n")) + "\n" +
@@ -133,7 +154,7 @@ func windowsScript(v *scriptValues) string {
 	s.WriteString("}\n$volumes = @{\n")
 	products := []string{productid.Shared} // also for the volumes that are mapped later
 	for _, volume := range v.volumes {
-		fmt.Fprintf(&s, "  '%X' = %s\n", volume.GetNaa(), asciiPowerShell(volume.GetName()))
+		fmt.Fprintf(&s, "  %s = %s\n", asciiPowerShell(diskid.Of(volume).Windows), asciiPowerShell(volume.GetName()))
 		if product := productid.Of(volume); !slices.Contains(products, product) {
 			products = append(products, product)
 		}

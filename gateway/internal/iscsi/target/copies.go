@@ -1,7 +1,6 @@
 package target
 
 import (
-	"bytes"
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
@@ -50,7 +49,7 @@ func (s *Session) entryAt(t *target) (Access, bool) {
 
 // Find implements scsi.OtherTargets. If several LUNs lead to the volume, it prefers a writable one, and then the first
 // target by name.
-func (o otherTargets) Find(naa []byte) *scsi.OtherUnit {
+func (o otherTargets) Find(kind byte, value []byte) *scsi.OtherUnit {
 	var at *target
 	var found LUN
 	var binding uint64
@@ -59,10 +58,9 @@ func (o otherTargets) Find(naa []byte) *scsi.OtherUnit {
 			continue
 		}
 		for _, l := range t.luns {
-			id := t.volumes[l.Volume].Identity.NAA
 			moreWritable := found.ReadOnly && !l.ReadOnly
 			better := at == nil || moreWritable || (found.ReadOnly == l.ReadOnly && t.name < at.name)
-			if !better || !bytes.Equal(id[:], naa) {
+			if !better || !t.volumes[l.Volume].Identity.Has(kind, value) {
 				continue
 			}
 			if entry, ok := o.s.entryAt(t); ok {

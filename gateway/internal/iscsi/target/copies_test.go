@@ -76,7 +76,7 @@ func (c *copyRig) arrive() otherTargets { return otherTargets{c.s, c.r.now.Load(
 
 func findSecond(o otherTargets) *scsi.OtherUnit {
 	id := unit(2, 0).Identity.NAA
-	return o.Find(id[:])
+	return o.Find(3, id[:])
 }
 
 // TestCopyAccess: a copy finds what a login would give its session. A change that takes access away, or replaces it, also

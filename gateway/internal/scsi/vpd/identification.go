@@ -1,6 +1,9 @@
 package vpd
 
-import "encoding/binary"
+import (
+	"cmp"
+	"encoding/binary"
+)
 
 // Port is the target's side of a nexus. It belongs to the portal, never to a volume.
 type Port struct {
@@ -19,6 +22,7 @@ const (
 	associationPort = 0x90 // PIV, target port
 
 	designatorT10    = 1
+	designatorEUI    = 2
 	designatorNAA    = 3
 	designatorPort   = 4 // relative target port identifier
 	designatorGroup  = 5 // target port group
@@ -31,14 +35,7 @@ const (
 func AppendIdentification(p []byte, id Identity, port Port) []byte {
 	protocol := port.Protocol << 4
 
-	p = append(p, codeSetBinary, designatorNAA, 0, 16)
-	p = append(p, id.NAA[:]...)
-
-	p = append(p, codeSetASCII, designatorT10, 0, byte(8+len(id.Serial)))
-	vendor := len(p)
-	p = append(p, make([]byte, 8)...)
-	padded(p[vendor:], id.Vendor)
-	p = append(p, id.Serial...)
+	p = id.appendDesignators(p)
 
 	p = append(p, protocol|codeSetBinary, associationPort|designatorPort, 0, 4, 0, 0)
 	p = binary.BigEndian.AppendUint16(p, port.RelativeID)
@@ -52,6 +49,42 @@ func AppendIdentification(p []byte, id Identity, port Port) []byte {
 	p = append(p, protocol|codeSetUTF8, associationPort|designatorString, 0, byte(length))
 	p = append(p, name...)
 	return append(p, make([]byte, length-len(name))...)
+}
+
+// appendDesignators appends the designators of the logical unit.
+func (id Identity) appendDesignators(p []byte) []byte {
+	if id.KeptDesignators != "" {
+		return append(p, id.KeptDesignators...)
+	}
+	p = append(p, codeSetBinary, designatorNAA, 0, 16)
+	p = append(p, id.NAA[:]...)
+
+	p = append(p, codeSetASCII, designatorT10, 0, byte(8+len(id.Serial)))
+	vendor := len(p)
+	p = append(p, make([]byte, 8)...)
+	padded(p[vendor:], id.Vendor)
+	return append(p, id.Serial...)
+}
+
+// AppendSerial appends the Unit Serial Number page without its header.
+func AppendSerial(p []byte, id Identity) []byte {
+	return append(p, cmp.Or(id.KeptSerial, id.Serial)...)
+}
+
+// Has reports whether a copy may name the logical unit by a designator: a kept NAA or EUI-64, or its own NAA, which is in
+// its tokens.
+func (id Identity) Has(kind byte, value []byte) bool {
+	if kind != designatorNAA && kind != designatorEUI {
+		return false
+	}
+	for rest := id.KeptDesignators; len(rest) >= 4; {
+		end := min(4+int(rest[3]), len(rest))
+		if rest[1]&0x0F == kind && rest[4:end] == string(value) {
+			return true
+		}
+		rest = rest[end:]
+	}
+	return kind == designatorNAA && string(id.NAA[:]) == string(value)
 }
 
 // portNameMax is the longest SCSI name string of a port that fits a designator with its terminating zero, in bytes.

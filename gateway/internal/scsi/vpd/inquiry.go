@@ -25,6 +25,10 @@ type Identity struct {
 	Vendor   string   // T10 vendor identification, 1..8 characters; DefaultVendor unless there is a reason
 	Product  string   // product identification, 1..16 characters
 	Revision string   // product revision level, 1..4 characters
+
+	// KeptSerial and KeptDesignators, unless empty, are reported in place of Serial and of the logical unit's designators. They are
+	// those of a LUN of another SAN, byte for byte. The designators are well-formed, each with its header.
+	KeptSerial, KeptDesignators string
 }
 
 // inquiryLength is the length of the standard INQUIRY data, in bytes.

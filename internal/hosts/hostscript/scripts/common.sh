@@ -76,7 +76,8 @@ is_in() { # WORD LIST
 
 # Each system provides these functions. All but the first three take a portal.
 #   portals      prints the portals at which the host has settings or sessions for the target
-#   paths        prints "KEY NAA STATE DISK" for each path of each disk. STATE is "ok" if it works
+#   paths        prints "KEY NAA STATE DISK" for each path of each disk. STATE is "ok" if it works. For a volume with
+#                a kept identity, NAA is a word made of the designator that the system prefers
 #   rescan       looks for changed LUNs
 #   path_key     prints the KEY of the portal's paths
 #   stored, has_session, connected

@@ -40,9 +40,9 @@ paths() { # without those that the administrator has turned off
     $1 == "Device:" {device = $2}
     $1 == "Adapter:" {through = $2}
     $1 == "State:" {state = $2}
-    $1 " " $2 == "Target Identifier:" && through == adapter && device ~ /^naa/ && state != "off" {
+    $1 " " $2 == "Target Identifier:" && through == adapter && device ~ /^(naa|eui|t10)/ && state != "off" {
       split($3, id, ",")
-      for (i = 1; i <= n; i++) if (id[2] == target && id[1] "," == isid[i] ",") print at[i], substr(device, 5), (state == "active" && up[i] ? "ok" : "down"), device
+      for (i = 1; i <= n; i++) if (id[2] == target && id[1] "," == isid[i] ",") print at[i], (device ~ /^naa/ ? substr(device, 5) : device), (state == "active" && up[i] ? "ok" : "down"), device
     }'
 }
 

@@ -48,9 +48,11 @@ paths() ( # also prints the LUN and the path's device, and gives the unclaimed p
       value "$unit/wwid"
       [ -n "$text" ] || continue
       naa=${text#naa.} disk=/dev/$sd state=ok
+      case $naa in *[!0-9a-f]*) naa=$(printf %s "$naa" | sed 's/\\0//g' | LC_ALL=C tr -cd 'A-Za-z0-9.') ;; esac # a kept identity
+      find_wwid "$naa"
       set -- "$block"/holders/*/dm
       value "$1/uuid"
-      if [ "$text" = "mpath-3$naa" ]; then
+      if [ "$text" = "mpath-$wwid" ]; then
         value "$1/name"
         disk=/dev/mapper/$text
         case $checked in *" $sd "*) ;; *) state=down ;; esac
@@ -62,7 +64,7 @@ paths() ( # also prints the LUN and the path's device, and gives the unclaimed p
       [ "$text" != 0 ] || state=empty
       [ "$up" = LOGGED_IN ] || state=down
       if [ $state = unclaimed ]; then
-        { multipath -a "3$naa"; multipathd add path "$sd"; multipathd add map "3$naa"; } >/dev/null 2>&1 </dev/null || true
+        { multipath -a "$wwid"; multipathd add path "$sd"; multipathd add map "$wwid"; } >/dev/null 2>&1 </dev/null || true
       fi
       echo "$at $naa $state $disk ${unit##*:} $sd"
     done
@@ -187,7 +189,8 @@ rescan() { # also removes the unused disks of unmapped volumes, whose size a res
       continue
     fi
     echo "removing $disk, whose volume is no longer mapped"
-    multipath -w "3$naa" >/dev/null || true # the list of WWIDs need not have it
+    find_wwid "$naa"
+    multipath -w "$wwid" >/dev/null || true # the list of WWIDs need not have it
     for sd in $(echo "$table" | awk -v naa="$naa" '$2 == naa {print $6}'); do echo 1 >"/sys/block/$sd/device/delete"; done
   done
 }
@@ -216,7 +219,8 @@ configure_multipath() {
   fi
   # This precedes the login, so that LVM does not take a single path.
   for naa in $(echo "$volumes" | cut -d ' ' -f 1); do
-    multipath -a "3$naa" >/dev/null || fail "cannot add 3$naa to the WWIDs of multipath"
+    find_wwid "$naa"
+    multipath -a "$wwid" >/dev/null || fail "cannot add $wwid to the WWIDs of multipath"
   done
 }
 
