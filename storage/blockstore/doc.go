@@ -110,6 +110,8 @@
 // discard marks every block that the lost base covers as zeroed. A lost version (History.TakeLost) has such a base and no
 // leaves at all.
 //
+// An unfilled base (layout.UnfilledBase) is a lost base that Detach removes. A version of such a content gets a plain one.
+//
 // # Deletion
 //
 // Deleting a volume (Copyset.DeleteVolume) costs the same for any size. The volume disappears immediately, and the next

@@ -55,7 +55,7 @@
 // fences; see cut.go. The ops of clones and rollbacks (15 to 17) have none either; see base.go.
 // Op 18 marks data as lost; see lost.go. Ops 22 and 23 are the steps of a move, after which a mutation gets the result
 // of steps 2 to 4 for its fence, or else SEALED; see move.go. Op 24 stores the description of a volume; see
-// description.go.
+// description.go. Op 25 supplies unfilled blocks, with a payload like that of a write, or none for zeroes; see unfilled.go.
 //
 // After a salvage, and until op 19 opens the copyset, the commands of hosts get CLOSED before step 1; see salvage.go.
 // Takeovers and confirmations change only the membership; see takeover.go.
