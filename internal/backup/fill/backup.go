@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/internal/backup/repository"
@@ -24,17 +25,34 @@ type Backup struct {
 	Observe func(context.Context) context.Context
 
 	repository atomic.Pointer[repository.Repository]
+	// opening holds a token while Open runs.
+	opening chan struct{}
+	once    sync.Once
+}
+
+func (b *Backup) open(ctx context.Context) (r *repository.Repository, err error) {
+	if r = b.repository.Load(); r != nil {
+		return r, nil
+	}
+	b.once.Do(func() { b.opening = make(chan struct{}, 1) })
+	select {
+	case b.opening <- struct{}{}:
+		defer func() { <-b.opening }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if r = b.repository.Load(); r == nil {
+		r, err = b.Open(ctx)
+		b.repository.Store(r)
+	}
+	return r, err
 }
 
 // with calls f with the open repository.
-func (b *Backup) with(ctx context.Context, f func(context.Context, *repository.Repository) error) (err error) {
+func (b *Backup) with(ctx context.Context, f func(context.Context, *repository.Repository) error) error {
 	ctx = b.Observe(ctx)
-	r := b.repository.Load()
-	if r == nil {
-		r, err = b.Open(ctx)
-	}
+	r, err := b.open(ctx)
 	if err == nil {
-		b.repository.CompareAndSwap(nil, r)
 		err = f(ctx, r)
 	}
 	if err == nil {

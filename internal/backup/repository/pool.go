@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
+	"github.com/ashlar-storage/ashlar/internal/base/bulkcodec"
 )
 
 // MemoryDefault is the budget that keeps a worker below 512 MiB.
@@ -46,7 +47,9 @@ type Pool struct {
 	decoder *zstd.Decoder
 	seed    maphash.Seed
 	cache   cache
+	// indexes and ranged are for ranged reads.
 	indexes indexCache
+	ranged  bulkcodec.Pool
 }
 
 // NewPool returns a pool whose buffers take at most memory bytes, or what one slice needs. Its caches take 40 MiB more.

@@ -7,8 +7,6 @@ import (
 	"hash/crc32"
 	"math/bits"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
 )
 
@@ -20,7 +18,7 @@ type RangedSpec struct {
 	Backup Ref
 	// Size is that of the volume, which is at least that of the backup. The rest of it reads as zeroes.
 	Size int64
-	// Admit, if not nil, is called before each download of data, with its size.
+	// Admit is called before each download of data, with its size. It is nil for urgent reads, which have memory of their own.
 	Admit func(ctx context.Context, bytes int) error
 }
 
@@ -98,7 +96,7 @@ func appendBlocks(list []volumeio.Range, start int64, first, count int) []volume
 }
 
 // ReadAt fills data, which is whole blocks, with the content of a backup at an offset. It returns the ranges that are damaged, in
-// order: all blocks of a record or of the slice of an index. It waits for no memory of the pool, and takes about as much as data has.
+// order: all blocks of a record or of the slice of an index. It does not wait for the memory of slices.
 func (r *Repository) ReadAt(ctx context.Context, s RangedSpec, offset int64, data []byte) (lost []volumeio.Range, err error) {
 	if offset < 0 || (offset|int64(len(data)))%blockSize != 0 {
 		return nil, fmt.Errorf("%w: %d bytes at offset %d are not whole blocks", ErrInvalid, len(data), offset)
@@ -138,8 +136,10 @@ func (r *Repository) readInSlice(ctx context.Context, s RangedSpec, m *manifest,
 		}
 	}
 
-	budget := int64(len(data) + 2*extentSize)
-	memory := semaphore.NewWeighted(budget)
+	memory := r.pool.indexes.budgetsOf(r.id).urgent
+	if s.Admit != nil {
+		memory = r.pool.indexes.budgetsOf(r.id).background
+	}
 	bad, err := r.findBad(ctx, downloadsMax, r.pool.downloads(extents), func(ctx context.Context, d download) error {
 		length := d.end() - d[0].offset
 		if s.Admit != nil {
@@ -147,10 +147,11 @@ func (r *Repository) readInSlice(ctx context.Context, s RangedSpec, m *manifest,
 				return err
 			}
 		}
-		if err := memory.Acquire(ctx, min(int64(length), budget)); err != nil {
+		size := max(int64(1)<<bits.Len(uint(length-1)), extentSize) // of the buffer; the least limits the number of requests
+		if err := memory.Acquire(ctx, size); err != nil {
 			return err
 		}
-		defer memory.Release(min(int64(length), budget))
+		defer memory.Release(size)
 		return r.fetchBlocks(ctx, d, func(e *extent, first int, blocks []byte) {
 			copy(data[extentOffset(slice, e.number)+int64(first)*blockSize-offset:], blocks)
 		})
@@ -179,12 +180,16 @@ func (r *Repository) readInSlice(ctx context.Context, s RangedSpec, m *manifest,
 func (r *Repository) fetchBlocks(ctx context.Context, d download, f func(e *extent, first int, blocks []byte)) error {
 	pack, start := d[0].pack, d[0].offset
 	length := int64(d.end() - start)
-	records, err := r.tryGet(ctx, make([]byte, 0, length), pack.Name, int64(start), length)
+	held := r.pool.ranged.Get(int(length))
+	defer r.pool.ranged.Put(held)
+	records, err := r.tryGet(ctx, (*held)[:0], pack.Name, int64(start), length)
 	if err := checkLength(pack.Name, records, length, err); err != nil {
 		return err
 	}
 	c := r.cipher(pack.Name, pack.Salt)
-	buffer := make([]byte, min(d.dataSize(), extentSize)+decodeSlack)
+	decoded := r.pool.ranged.Get(extentSize + decodeSlack)
+	defer r.pool.ranged.Put(decoded)
+	buffer := *decoded
 	var crcs [extentBlocks]uint32
 	for _, e := range d {
 		if err := r.decode(c, e, records[e.offset-start:][:e.length], buffer[:0]); err != nil {

@@ -16,6 +16,8 @@ const (
 	indexCacheMax = 48 << 20
 	// indexLoadsMax is the number of indexes of a repository that ranged reads load at a time.
 	indexLoadsMax = 4
+	// downloadMemory bounds the downloads of a repository's urgent ranged reads, and separately of its others, in bytes.
+	downloadMemory = 16 << 20
 	// damageLife is how long ranged reads believe that an index is damaged, before they try it again.
 	damageLife = time.Minute
 )
@@ -25,7 +27,22 @@ type indexCache struct {
 	mu sync.Mutex
 	// entries has the most recent one last.
 	entries []*cachedIndex
-	loads   map[[idSize]byte]*semaphore.Weighted
+	budgets map[[idSize]byte]*budgets
+}
+
+// budgets limit the ranged reads of one repository, so that one that hangs does not delay the others.
+type budgets struct{ indexes, urgent, background *semaphore.Weighted }
+
+func (c *indexCache) budgetsOf(repository [idSize]byte) *budgets {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.budgets == nil {
+		c.budgets = map[[idSize]byte]*budgets{}
+	}
+	if c.budgets[repository] == nil {
+		c.budgets[repository] = &budgets{semaphore.NewWeighted(indexLoadsMax), semaphore.NewWeighted(downloadMemory), semaphore.NewWeighted(downloadMemory)}
+	}
+	return c.budgets[repository]
 }
 
 type cachedIndex struct {
@@ -44,9 +61,9 @@ func (r *Repository) sharedIndex(ctx context.Context, m *manifest, slice uint32)
 	ref, _ := m.slice(slice)
 	c := &r.pool.indexes
 	for {
-		e, loads := c.use(cacheKey{r.id, ref.Index})
-		if loads != nil {
-			x, err := r.loadIndex(ctx, loads, m, slice)
+		e, missing := c.use(cacheKey{r.id, ref.Index})
+		if missing {
+			x, err := r.loadIndex(ctx, m, slice)
 			c.store(e, x, err)
 			return x, err
 		}
@@ -61,7 +78,8 @@ func (r *Repository) sharedIndex(ctx context.Context, m *manifest, slice uint32)
 	}
 }
 
-func (r *Repository) loadIndex(ctx context.Context, loads *semaphore.Weighted, m *manifest, slice uint32) (*index, error) {
+func (r *Repository) loadIndex(ctx context.Context, m *manifest, slice uint32) (*index, error) {
+	loads := r.pool.indexes.budgetsOf(r.id).indexes
 	if err := loads.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -73,8 +91,8 @@ func (r *Repository) loadIndex(ctx context.Context, loads *semaphore.Weighted, m
 	return x, nil
 }
 
-// use returns the entry of an index. If the caller has to load it, it also returns the places for that.
-func (c *indexCache) use(key cacheKey) (*cachedIndex, *semaphore.Weighted) {
+// use returns the entry of an index, and whether the caller has to load it.
+func (c *indexCache) use(key cacheKey) (*cachedIndex, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if i := slices.IndexFunc(c.entries, func(e *cachedIndex) bool { return e.key == key }); i >= 0 {
@@ -82,18 +100,12 @@ func (c *indexCache) use(key cacheKey) (*cachedIndex, *semaphore.Weighted) {
 		c.entries = slices.Delete(c.entries, i, i+1)
 		if e.err == nil || time.Since(e.at) < damageLife {
 			c.entries = append(c.entries, e)
-			return e, nil
+			return e, false
 		}
 	}
 	e := &cachedIndex{key: key, loaded: make(chan struct{})}
 	c.entries = append(c.entries, e)
-	if c.loads == nil {
-		c.loads = map[[idSize]byte]*semaphore.Weighted{}
-	}
-	if c.loads[key.repository] == nil {
-		c.loads[key.repository] = semaphore.NewWeighted(indexLoadsMax)
-	}
-	return e, c.loads[key.repository]
+	return e, true
 }
 
 // store completes an entry, and evicts the oldest others that no longer fit.

@@ -186,11 +186,11 @@ func TestIndexCacheIsBounded(t *testing.T) {
 	var c indexCache
 	x := new(index)
 	load := func(name string, err error) bool {
-		e, loads := c.use(cacheKey{name: name})
-		if loads != nil {
+		e, missing := c.use(cacheKey{name: name})
+		if missing {
 			c.store(e, x, err)
 		}
-		return loads != nil
+		return missing
 	}
 	for i := range 2 * indexCacheMax / x.memory() {
 		load("used", nil)

@@ -8,7 +8,7 @@ import (
 type Config struct {
 	// Name identifies the worker in the cluster. Empty selects the host name.
 	Name string `yaml:"name"`
-	// Listen is the HOST:PORT for exports and imports. Empty disables them on this worker.
+	// Listen is the HOST:PORT for exports, imports and the fetches of fills. Empty disables them on this worker.
 	Listen string `yaml:"listen"`
 	// Advertise is the HOST:PORT at which others reach Listen. Empty selects Listen.
 	Advertise string `yaml:"advertise"`

@@ -134,7 +134,7 @@ func (s *site) backUp() *metav1.VolumeBackup {
 	want := &metav1.VolumeBackup{
 		Ref: &metav1.BackupRef{Cluster: testCluster, Family: testFamily, Id: "20261227-103000-4f2a9c"}, Repository: "r", Volume: "db", Snapshot: "s",
 		Size: testSize, LogicalBlock: 512, ChunkSize: 16 << 20, StripeUnit: 64 << 10, StripeCount: 4, Pool: "hdd", TakenUnixMs: 1798367400123, Scheduled: true,
-		Sequence: 1<<60 + 1, MaybeOlder: true,
+		Sequence: 1<<60 + 1, MaybeOlder: true, Identity: &metav1.DiskIdentity{Serial: []byte("  beaf11"), Designators: [][]byte{{1, 3, 0, 1, 0x60}}},
 		Group:  []*metav1.GroupMember{{Volume: "db", Family: testFamily}},
 		Origin: &metav1.BackupRef{Cluster: strings.Repeat("f", 32), Family: testFamily, Id: "20261226-103000-000000"},
 	}
