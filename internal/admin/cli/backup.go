@@ -109,9 +109,13 @@ func backupRestore() *cobra.Command {
 	q := &metav1.RestoreBackupRequest{Backup: &metav1.BackupSelector{}}
 	to := ""
 	wait := false
-	c := newCommand("restore BACKUP", "Restore a backup to new volumes", cobra.ExactArgs(1),
+	var live liveFlags
+	c := newCommand("restore BACKUP", "Restore a backup to new or existing volumes", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			if err := selectBackup(q.GetBackup(), args[0]); err != nil {
+				return err
+			}
+			if err := live.check(inv, q); err != nil {
 				return err
 			}
 			if to != "" && q.GetSuffix() != "" {
@@ -125,12 +129,15 @@ func backupRestore() *cobra.Command {
 			if err := inv.pinBackup(ctx, q); err != nil {
 				return err
 			}
+			if live.wanted() {
+				return inv.restoreLive(ctx, q, live, wait)
+			}
 			j, err := callWithTimeout(ctx, inv, inv.Admin.RestoreBackup, q)
 			if err != nil {
 				return inv.explainUnstarted(err)
 			}
 			if q.GetKeepIdentity() {
-				inv.noteSettings(j)
+				inv.noteSettings(j.GetSettings())
 			}
 			if err = inv.followJob(ctx, j, wait); err == nil && wait {
 				inv.Err.Note("No host has access yet: see ashlar volume bind --help.")
@@ -139,14 +146,24 @@ func backupRestore() *cobra.Command {
 		})
 	c.Long = c.Short + ".\n\n" + backupNameHelp + `
 
-A restore never overwrites a volume. Without --to or --suffix, the new volumes
-get the names that they have in the backup. They cannot be mapped until the
-restore has finished.
+Only --into changes an existing volume. Without --to or --suffix, the new
+volumes get the names that they have in the backup. They cannot be mapped until
+the restore has finished, unless it is live.
 
 If the backup of a volume is damaged, the job lists the lost ranges, deletes
 that volume and fails. The other volumes of a group are kept. With --zero-lost,
-the volume is kept too, with zeroes in those ranges.`
-	c.Example = "  ashlar backup restore vm-1@latest --to vm-1-restored --wait\n  ashlar backup restore 20261227-103000-4f2a9c --suffix -restored"
+the volume is kept too, with zeroes in those ranges.
+
+With --live, hosts can use the volumes immediately. A block that they read is
+fetched first, and the rest is filled in the background: see "ashlar volume
+fill". Damage is then found only after hosts may have written.
+
+--into is a live restore in place, like "ashlar volume rollback". The volume
+keeps its identity and its LUNs, and its current content is saved as a snapshot.
+Its hosts must have logged out.`
+	c.Example = "  ashlar backup restore vm-1@latest --to vm-1-restored --wait\n  ashlar backup restore 20261227-103000-4f2a9c --suffix -restored\n" +
+		"  ashlar backup restore db@latest --to db2 --live\n  ashlar backup restore db@latest --into db"
+	live.add(c)
 	c.Flags().Var(ListFlag(&to), "to", "`NAME[,NAME...]` of the new volumes, in the order of ashlar backup show")
 	c.Flags().StringVar(&q.Suffix, "suffix", "", "append `TEXT` to the names in the backup")
 	c.Flags().StringVar(&q.Pool, "pool", "", "`NAME` of the chunkserver pool (default: the pool in the backup if it exists, or \"default\")")

@@ -55,7 +55,7 @@ var flagCompleters = map[string]completer{
 	"add severity": fixedValues("warning", "critical"), "smtp-tls": fixedValues("starttls", "implicit", "none"),
 	"repository": repositoryNames, "schedule backup": repositoryNames, "create snapshot": snapshotsOf, "addressing": fixedValues("path", "virtual-host"),
 	"role": fixedValues("viewer", "operator", "admin"), "roles": fixedValues("metaserver", "chunkserver", "gateway", "worker"),
-	"default-schedule backup": repositoryNames,
+	"default-schedule backup": repositoryNames, "restore into": volumeNames,
 }
 
 func fixedValues(values ...string) completer {

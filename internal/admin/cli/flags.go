@@ -36,7 +36,7 @@ var nonEmptyFlags = map[string]bool{
 	"context": true, "mutual-user": true, "mutual-secret-file": true,
 	"limit iops": true, "limit bandwidth": true, "limit burst": true, "limit weight": true,
 	"repository": true, "repository-url": true, "endpoint": true, "credentials-file": true, "key-file": true, "create snapshot": true,
-	"restore to": true, "restore suffix": true, "schedule backup": true, "schedule keep-backups": true,
+	"chap-file": true, "fill portal": true, "restore into": true, "restore to": true, "restore suffix": true, "schedule backup": true, "schedule keep-backups": true,
 	"create prefix": true, "create quota": true, "list selector": true,
 	"default-schedule selector": true, "default-schedule pool": true, "default-schedule backup": true, "default-schedule keep-backups": true,
 }

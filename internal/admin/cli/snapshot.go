@@ -101,6 +101,15 @@ func parseSnapshotName(arg string) (volume, name string, err error) {
 	return volume, name, nil
 }
 
+// parseSnapshotGroup parses VOLUME[,VOLUME…]@NAME.
+func parseSnapshotGroup(arg string) (volumes []string, name string, err error) {
+	list, name, err := parseSnapshotName(arg)
+	if err == nil {
+		volumes, err = parseVolumes(list)
+	}
+	return volumes, name, err
+}
+
 // findSnapshot returns the named snapshot, without its space usage.
 func findSnapshot(ctx context.Context, inv *invocation, volume, name string) (*metav1.Snapshot, error) {
 	return callWithTimeout(ctx, inv, inv.Admin.ShowSnapshot, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})

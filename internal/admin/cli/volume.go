@@ -80,6 +80,10 @@ type volumeOut struct {
 	Move *volumeMoveOut `json:"move,omitempty"`
 	// CopyID is the id under which the copysets store a volume that has moved.
 	CopyID uint64 `json:"copy_id,omitempty"`
+	// Fill is set while the volume is being filled from a source.
+	Fill *fillOut `json:"fill,omitempty"`
+	// Identity is set if hosts see the identity of a LUN of another SAN, in place of NAA and Serial.
+	Identity *identityOut `json:"identity,omitempty"`
 
 	move *metav1.VolumeMove
 }
@@ -140,7 +144,7 @@ func volumeCommand() *cobra.Command {
 	return newGroup("volume", "Manage volumes, snapshots and clones",
 		volumeCreate(), volumeList(), volumeShow(), volumeStats(), volumeSet(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(),
 		volumeUndelete(), volumePurge(), volumeBind(), volumeUnbind(), volumeLimit(), volumeLabel(), volumeClone(), volumeRollback(),
-		volumeFlatten(), volumeMove(), snapshotCommand(), reservationCommand(), volumeDiff(), volumeExport())
+		volumeFlatten(), volumeMove(), volumeScan(), volumeFill(), snapshotCommand(), reservationCommand(), volumeDiff(), volumeExport())
 }
 
 // smallVolumeSize is the size below which a new volume is probably a mistake: no file system is that small.
@@ -151,10 +155,11 @@ func volumeCreate() *cobra.Command {
 	block := sizeFlag(512)
 	q := &metav1.CreateVolumeRequest{}
 	var image imagefile.Options
+	var lun lunFlags
 	var pairs []string
 	var reserve func() *bool
 	var c *cobra.Command
-	c = newCommand("create NAME --size SIZE", "Create an empty volume, or import a disk image", cobra.ExactArgs(1),
+	c = newCommand("create NAME --size SIZE", "Create an empty volume, or import a disk image or a LUN", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) (err error) {
 			const most = 1<<32 - 1
 			if chunk > most || stripe > most || block > most {
@@ -167,6 +172,12 @@ func volumeCreate() *cobra.Command {
 			q.LogicalBlock = uint32(block)
 			q.Reserve = reserve()
 			if q.Labels, err = parseLabels(pairs); err != nil {
+				return err
+			}
+			if isSANURL(image.From) {
+				return inv.createFromLUNs(ctx, q, image.From, lun)
+			}
+			if err := inv.refuseFlags("requires --from iscsi://...", "chap-file", "keep-identity", "no-reservation"); err != nil {
 				return err
 			}
 			var v *metav1.Volume
@@ -194,9 +205,19 @@ With --reserve, the disks keep space for the whole volume, so that its writes
 never fail for lack of space.
 
 With --from, the volume is imported from a disk image, and --size defaults to
-the size of the image.`
+the size of the image.
+
+With --from iscsi://HOST[:PORT]/IQN/LUN, the volume takes over a LUN of another
+SAN. Hosts can use it immediately, while it is filled from the LUN. Without
+/LUN, each LUN of the target becomes a volume called NAME-LUN. First remove the
+LUN from its hosts, and allow only the initiator name that "ashlar volume scan"
+prints. The LUN is reserved, and never modified. The steps are in
+docs/tasks/migrate-from-a-san.md.
+
+` + chapFileHelp
 	c.Example = "  ashlar volume create vm-1 --size 100G\n  ashlar volume create db --size 1T --reserve\n" +
-		"  ashlar volume create golden --from debian.qcow2"
+		"  ashlar volume create golden --from debian.qcow2\n" +
+		"  ashlar volume create db --from iscsi://old-san/iqn.2001-04.com.example:db/3 --keep-identity"
 	c.Flags().Var(&bytes, "size", "volume size, such as 10G or 1.5TiB (binary units; a plain number is bytes)")
 	c.Flags().Var(&block, "block-size", "logical block size, 512 or 4096")
 	c.Flags().Var(&chunk, "chunk-size", "chunk size, a power of two (default 16MiB)")
@@ -214,6 +235,7 @@ the size of the image.`
 		return name(c, args)
 	}
 	importFlags(c, &image)
+	lun.add(c)
 	markLongRunning(c)
 	setDefaultTimeout(c, callTimeout)
 	return c
@@ -253,6 +275,7 @@ func (inv *invocation) printVolumeOut(o volumeOut) error {
 		if o.Work != nil {
 			writeField(w, "Under way", o.Work)
 		}
+		o.Fill.write(w)
 		if o.Pool != "" {
 			writeField(w, "Pool", o.Pool)
 		}
@@ -268,6 +291,7 @@ func (inv *invocation) printVolumeOut(o volumeOut) error {
 		}
 		writeField(w, "NAA", o.NAA)
 		writeField(w, "Serial", o.Serial)
+		o.Identity.write(w)
 		writeField(w, "Created", format.Age(o.CreatedUnixMs))
 		for _, pair := range labels.Pairs(o.Labels) {
 			writeField(w, "Label", pair)
@@ -330,6 +354,8 @@ func volumeList() *cobra.Command {
 				switch {
 				case v.Stalled != "":
 					state = "stalled"
+				case state == "active" && v.Fill != nil:
+					state = v.Fill.cell()
 				case v.Work != nil && v.Work.Kind == "restore":
 					state = "restoring"
 				case v.Work != nil && v.Work.Kind == "standby":

@@ -48,11 +48,11 @@ type settingOut struct {
 var newSettingsOut = converter[[]*metav1.RecoveryStep, []settingOut]()
 
 // noteSettings reports which settings a restore with the identity brings back.
-func (inv *invocation) noteSettings(j *metav1.Job) {
-	if len(j.GetSettings()) == 0 {
+func (inv *invocation) noteSettings(settings []*metav1.RecoveryStep) {
+	if len(settings) == 0 {
 		inv.Err.Note("The metaserver has not reported whether labels, limits and schedules are restored: see ashlar volume show.")
 	}
-	for _, s := range newSettingsOut(j.GetSettings()) {
+	for _, s := range newSettingsOut(settings) {
 		switch {
 		case s.Action != "create":
 			inv.Err.Note("Not restored: the %s of %s: %s", s.Kind, s.Subject, s.Detail)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -94,19 +93,34 @@ func (inv *invocation) warnDepth(v *metav1.Volume) {
 func volumeClone() *cobra.Command {
 	var pairs []string
 	var reserve func() *bool
-	c := newCommand("clone VOLUME@NAME NEW-NAME", "Create a writable clone of a snapshot", cobra.ExactArgs(2),
+	c := newCommand("clone VOLUME[,VOLUME...]@NAME NEW-NAME[,NEW-NAME...]", "Create writable clones of a snapshot", cobra.ExactArgs(2),
 		func(ctx context.Context, inv *invocation, args []string) error {
-			volume, name, err := parseSnapshotName(args[0])
+			volumes, snapshot, err := parseSnapshotGroup(args[0])
 			if err != nil {
 				return err
+			}
+			names, err := parseVolumes(args[1])
+			if err != nil {
+				return err
+			}
+			if len(names) != len(volumes) {
+				return fmt.Errorf("%s for %s: specify one for each, in the same order",
+					format.Counted(len(names), "new name"), format.Counted(len(volumes), "snapshot"))
 			}
 			labels, err := parseLabels(pairs)
 			if err != nil {
 				return err
 			}
-			v, err := inv.Admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: volume, Snapshot: name, Name: args[1], Labels: labels, Reserve: reserve()})
+			q := &metav1.CloneVolumesRequest{}
+			for i, name := range names {
+				q.Clones = append(q.Clones, &metav1.CloneVolumeRequest{Volume: volumes[i], Snapshot: snapshot, Name: name, Labels: labels, Reserve: reserve()})
+			}
+			if len(names) > 1 {
+				return inv.cloneGroup(ctx, q)
+			}
+			v, err := inv.Admin.CloneVolume(ctx, q.GetClones()[0])
 			if err != nil {
-				return inv.explainUnfinished(err, "clone", args[1])
+				return inv.explainUnfinished(err, "clone", names[0])
 			}
 			inv.warnDepth(v)
 			inv.warnLost(v)
@@ -116,56 +130,28 @@ func volumeClone() *cobra.Command {
 
 The clone is available immediately, and no data is copied. It has its own
 identity and uses space only for its changes. The snapshot and its volume can be
-deleted: their data is kept for the clone. It inherits no labels.
+deleted: their data is kept for the clone. It inherits no labels. The snapshots
+of several volumes are cloned together, or not at all.
 
 The first clone in a cluster finishes a pending upgrade.`
-	c.Example = "  ashlar volume clone golden@v1 vm-1"
+	c.Example = "  ashlar volume clone golden@v1 vm-1\n  ashlar volume clone db,db-log@monday test,test-log"
 	labelFlag(c, &pairs)
 	reserve = reserveFlag(c)
 	setDefaultTimeout(c, workTimeout)
 	return c
 }
 
-func volumeRollback() *cobra.Command {
-	q := &metav1.RollbackVolumeRequest{}
-	c := newCommand("rollback VOLUME --to SNAPSHOT", "Roll a volume back to one of its snapshots", cobra.ExactArgs(1),
-		func(ctx context.Context, inv *invocation, args []string) error {
-			q.Name = args[0]
-			if strings.Contains(q.GetName(), "@") {
-				return fmt.Errorf("specify the snapshot with --to: ashlar volume rollback %s", strings.Replace(q.GetName(), "@", " --to ", 1))
-			}
-			q.Snapshot = strings.TrimPrefix(q.GetSnapshot(), q.GetName()+"@")
-			if strings.Contains(q.GetSnapshot(), "@") {
-				return fmt.Errorf("--to %s is not a snapshot of %s. To use another volume's snapshot, clone it (ashlar volume clone)", q.GetSnapshot(), q.GetName())
-			}
-			v, err := inv.Admin.RollbackVolume(ctx, q)
-			if err != nil {
-				return inv.explainUnfinished(err, "rollback", q.GetName())
-			}
-			inv.warnDepth(v)
-			inv.warnLost(v)
-			inv.warnPendingGateways(v.GetPendingGateways())
-			return inv.Print(newVolumeOut(v), func(w io.Writer) {
-				writeRow(w, fmt.Sprintf("volume %s rolled back to %s (%s)", v.GetName(), q.GetSnapshot(), format.Size(v.GetSize())))
-				writeRow(w, fmt.Sprintf("To undo that: ashlar volume rollback %s --to %s", v.GetName(), v.GetBeforeRollback()))
-			})
-		})
-	c.Long = c.Short + `.
-
-The current content is first saved as a new snapshot. The volume keeps its
-identity, its LUNs and all its snapshots, and takes the size of the snapshot. No
-data is copied.
-
-The command refuses while a host has not logged out, also if its connection is
-broken, because its cache would corrupt the restored content. docs/hosts.md has
-the steps for a host that stays logged in.`
-	c.Example = "  ashlar volume rollback vm-1 --to before-upgrade"
-	c.Flags().StringVar(&q.Snapshot, "to", "", "`NAME` of the snapshot")
-	c.Flags().BoolVar(&q.Attached, "attached", false, "roll back although hosts have not logged out; each must have unmounted the volume, or be switched off")
-	c.Flags().StringVar(&q.KeepAs, "keep-as", "", "save the current content as the snapshot `NAME` (default: before-rollback-DATE-TIME)")
-	requireFlag(c, "to")
-	setDefaultTimeout(c, workTimeout)
-	return c
+func (inv *invocation) cloneGroup(ctx context.Context, q *metav1.CloneVolumesRequest) error {
+	r, err := inv.Admin.CloneVolumes(ctx, q)
+	if err != nil {
+		return inv.explainUnfinished(err, "clone", q.GetClones()[0].GetName())
+	}
+	inv.warnChanged(r)
+	return inv.Print(newVolumesOut(r.GetVolumes()), func(w io.Writer) {
+		for _, v := range r.GetVolumes() {
+			writeRow(w, fmt.Sprintf("volume %s cloned from %s (%s)", v.GetName(), v.GetBase().GetName(), format.Size(v.GetSize())))
+		}
+	})
 }
 
 func volumeFlatten() *cobra.Command {

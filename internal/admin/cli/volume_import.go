@@ -64,7 +64,7 @@ func (f *sha256Flag) Type() string { return "sha256" }
 
 // importFlags adds the flags that describe an image.
 func importFlags(c *cobra.Command, o *imagefile.Options) {
-	c.Flags().StringVar(&o.From, "from", "", "import the disk image at `FILE|URL`, or - for stdin; it may be compressed, or in a tar or OVA file")
+	c.Flags().StringVar(&o.From, "from", "", "import the disk image at `FILE|URL`, or - for stdin; it may be compressed, or in a tar or OVA file; or an iscsi:// URL")
 	c.Flags().StringVar(&o.Format, "format", "", "image `FORMAT`, if its name lacks it: raw, qcow2, vmdk, vhd, vhdx, vdi or ova, or with compression as in raw.gz")
 	c.Flags().BoolVar(&o.Force, "force", false, "import a raw disk that is shorter than its partitions or file system")
 	c.Flags().Var((*sha256Flag)(&o.SHA256), "sha256", "expected SHA-256 `CHECKSUM` of the image as downloaded, before it is unpacked")

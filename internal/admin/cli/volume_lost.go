@@ -45,13 +45,17 @@ func (o *lostOut) write(w io.Writer) {
 		return
 	}
 	writeField(w, "Lost", format.Size(*o.Bytes)+", in a salvage")
-	rest := *o.Bytes
-	for _, r := range o.Ranges {
-		writeField(w, "Lost range", fmt.Sprintf("offset %d, length %d", r.OffsetBytes, r.LengthBytes))
-		rest -= min(rest, r.LengthBytes)
+	writeRanges(w, "Lost range", o.Ranges, *o.Bytes)
+}
+
+// writeRanges writes a field for each range, and one for what they leave of the total.
+func writeRanges(w io.Writer, name string, ranges []lostRangeOut, total uint64) {
+	for _, r := range ranges {
+		writeField(w, name, fmt.Sprintf("offset %d, length %d", r.OffsetBytes, r.LengthBytes))
+		total -= min(total, r.LengthBytes)
 	}
-	if rest > 0 {
-		writeField(w, "Lost range", format.Size(rest)+" more in other ranges")
+	if total > 0 {
+		writeField(w, name, format.Size(total)+" more in other ranges")
 	}
 }
 
