@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/fills"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
@@ -66,6 +67,7 @@ type term struct {
 	// volumeBackups holds the backups of volumes, as opposed to those of the metadata.
 	volumeBackups  *backups.Backups
 	volumeRestores *restores.Manager
+	fills          *fills.Manager
 	// router is nil when the process passed its own Raiser.
 	router   *termRouter
 	replicas *snapshots.Replicas
@@ -160,7 +162,14 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if err := t.openJobs(ctx, store, sealer); err != nil {
 		return err
 	}
-	return t.recoverAfterRestore(ctx)
+	if err := t.recoverAfterRestore(ctx); err != nil {
+		return err
+	}
+	t.fills = fills.Open(fills.Options{
+		Catalog: t.catalog, Jobs: t.jobs, Identity: t.s.o.Identity, Sealer: sealer, Level: store.Level(), Term: t.history.Number(),
+		Record: t.events.Record, Log: t.s.log,
+	})
+	return nil
 }
 
 // begin starts the time that daemons have to contact the new term. They could not while it was loading, which takes

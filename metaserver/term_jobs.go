@@ -83,6 +83,7 @@ func (t *term) publishJobs(pub *metarpc.Term) {
 	pub.Jobs = t.jobs
 	pub.VolumeBackups = t.volumeBackups
 	pub.Restores = t.volumeRestores
+	pub.Fills = t.fills
 	pub.Recoverer = t.clusterRecoverer
 }
 
@@ -95,6 +96,7 @@ func (t *term) runJobs(ctx context.Context) error {
 	}
 	g.Go(func() error { return t.volumeBackups.Run(ctx) })
 	g.Go(func() error { return t.volumeRestores.Run(ctx) })
+	g.Go(func() error { return t.fills.Run(ctx) })
 	g.Go(func() error { return t.metadataPublisher.Run(ctx) })
 	g.Go(func() error { return t.clusterRecoverer.Run(ctx) })
 	return g.Wait()

@@ -543,6 +543,26 @@ var (
 		ID: "work-stuck", Severity: Warning, Title: "A task on a volume is stuck",
 		Text: "The {work} of volume {volume} is stuck: {cause}.",
 	}, action.Words("The cluster keeps retrying."))
+	FillStalled = row(Kind{
+		ID: "fill-stalled", Severity: Critical, Title: "A volume cannot be filled from its source",
+		Text: "Volume {volume} cannot be filled from {source}: {cause}.",
+	}, action.Format("Bring the source or a worker back, and the fill continues. For a new address or new credentials, and for a source that is "+
+		"gone for good, see %s.", action.Manual("docs/tasks/migrate-from-a-san.md")))
+	FillStopped = row(Kind{
+		ID: "fill-stopped", Severity: Critical, Title: "The source of a volume has changed",
+		Text: "The fill of volume {volume} from {source} is stopped: {cause}.",
+	},
+		action.Words("Find the host that still uses the old LUN, and take its access away. The volume may be a mix of older and newer data, "+
+			"so delete it and move the LUN in again if you can."),
+		action.Format("To accept the LUN as it is now: %s", action.VolumeFillContinue.If(action.Checked)),
+	)
+	FillUnreadable = row(Kind{
+		ID: "fill-unreadable", Severity: Critical, Title: "The source of a volume is damaged",
+		Text: "{amount} of volume {volume} cannot be read from {source}, and reads there fail.",
+	},
+		action.Format("List the ranges with %s. Repair the source, or overwrite them on a host.", action.VolumeFill),
+		action.Format("To end the fill with zeroes in their place: %s", action.VolumeFillZeroLost.If(action.Checked)),
+	)
 	MoreWorkStuck = row(Kind{
 		ID: "more-work-stuck", Severity: Warning, Title: "Tasks on more volumes are stuck",
 		Text: "Tasks on {count} more volumes are stuck.",

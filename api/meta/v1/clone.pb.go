@@ -461,7 +461,7 @@ func (x *RollbackVolumeRequest) GetKeepAs() string {
 
 type CloneVolumesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// clones has 1 to 32 entries.
+	// clones has 1 to 64 entries.
 	Clones        []*CloneVolumeRequest `protobuf:"bytes,1,rep,name=clones,proto3" json:"clones,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -506,7 +506,7 @@ func (x *CloneVolumesRequest) GetClones() []*CloneVolumeRequest {
 
 type RollbackVolumesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// volumes has 1 to 32 entries.
+	// volumes has 1 to 64 entries.
 	Volumes []*VolumeRollback `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// attached and keep_as are as in RollbackVolumeRequest.
 	Attached      bool   `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`

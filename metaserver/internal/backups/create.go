@@ -267,7 +267,7 @@ func (b *Backups) startBackup(x *metastore.Tx, repository string, volumes []*cat
 		d.Parts = append(d.Parts, backupPart{member: member{
 			Volume: v.Name, Family: Family(v), Snapshot: r.Name, Size: uint64(r.Size), LogicalBlock: v.LogicalBlock, ChunkSize: v.ChunkSize,
 			StripeUnit: v.StripeUnit, StripeCount: v.StripeCount, Pool: v.Pool, TakenUnixMs: r.CreatedUnixMs, Origin: origin.Backup, Source: r.Version(),
-			Sequence: cut, MaybeOlder: maybeOlder,
+			Sequence: cut, MaybeOlder: maybeOlder, Identity: v.Identity,
 		}})
 	}
 	j.Data = encode(d)

@@ -251,9 +251,9 @@ func (d *orphanDeletion) step(x *metastore.Tx) error {
 			}
 		})
 	}
-	for id, j := range d.readers(d.repository) {
+	for id, refusal := range d.inUse(d.repository) {
 		if _, ok := slices.BinarySearch(d.left, id); ok {
-			return inUseError(id, j)
+			return refusal
 		}
 	}
 

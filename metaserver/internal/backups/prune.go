@@ -10,6 +10,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -84,8 +85,8 @@ func (b *Backups) Delete(ctx context.Context, sel *metav1.BackupSelector, call s
 		if r == nil || r.State == deleted {
 			return nil, apierr.New(apierr.NotFound, "backup %s has already been deleted", id)
 		}
-		if j := b.readers(repository)[id]; j != nil {
-			return nil, inUseError(id, j)
+		if err := b.inUse(repository)[id]; err != nil {
+			return nil, err
 		}
 
 		names := map[string]string{}
@@ -96,11 +97,6 @@ func (b *Backups) Delete(ctx context.Context, sel *metav1.BackupSelector, call s
 		b.record(x, repository, "deleted", events.Info, "Backup %s of %s was deleted from repository %s.", id, format.Few(r.volumes(), namesMax), repository)
 		return b.startPrune(x, jobs.Job{Repository: repository, Backup: id, Call: call}, names, nil, jobs.PartsMax)
 	})
-}
-
-// inUseError refuses the deletion of a backup that a job reads.
-func inUseError(id string, j *jobs.Job) error {
-	return apierr.New(apierr.Precondition, "backup %s is in use by %s job %d: wait for the job, or cancel it (ashlar backup cancel %[3]d)", id, j.Kind, j.ID)
 }
 
 // resolveOwn finds a backup of this cluster, which may be incomplete.
@@ -131,15 +127,29 @@ func (b *Backups) resolveOwn(ctx context.Context, sel *metav1.BackupSelector) (r
 	return found[0].GetRepository(), ref.GetId(), nil
 }
 
-// readers returns a job that reads each backup of a repository, by the id of the backup.
-func (b *Backups) readers(repository string) map[string]*jobs.Job {
-	out := map[string]*jobs.Job{}
+// inUse returns the refusal to delete each backup of a repository that a job or a fill reads, by the id of the backup.
+func (b *Backups) inUse(repository string) map[string]error {
+	out := map[string]error{}
 	for _, j := range slices.Backward(b.o.Jobs.Jobs()) {
 		if j.Repository == repository && j.Kind != kindPrune {
-			out[j.Backup] = j
+			out[j.Backup] = apierr.New(apierr.Precondition, "backup %s is in use by %s job %d: wait for the job, or cancel it (ashlar backup cancel %[3]d)",
+				j.Backup, j.Kind, j.ID)
+		}
+	}
+	if r, err := b.o.Jobs.Repositories.Find(repository); err == nil {
+		for id, v := range b.o.Catalog.Fills.Backups(r.ID) {
+			out[id] = catalog.FillNeeds(v, "backup "+id)
 		}
 	}
 	return out
+}
+
+// CheckKept returns an error if this cluster has deleted a backup since it was selected. The caller holds the turn or the lock.
+func (b *Backups) CheckKept(m *metav1.VolumeBackup) error {
+	if r := b.list(m.GetRepository()).backups[m.GetRef().GetId()]; r != nil && r.State == deleted && !m.GetForeign() {
+		return apierr.New(apierr.NotFound, "backup %s has been deleted: see ashlar backup list", r.ID)
+	}
+	return nil
 }
 
 // Prune starts to delete this cluster's objects in a repository that no backup needs, and returns the job.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/diskid"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -83,6 +84,8 @@ type member struct {
 	// Sequence and MaybeOlder are the same in all members.
 	Sequence   uint64 `json:"sequence,omitempty"`
 	MaybeOlder bool   `json:"maybe_older,omitempty"`
+	// Identity is set from level.Fills on.
+	Identity *diskid.Identity `json:"identity,omitempty"`
 	// Source is the snapshot that was copied. It is zero for a backup that a scan has found.
 	Source layout.Base `json:"source,omitzero"`
 }
@@ -93,7 +96,7 @@ func memberOf(m *metav1.VolumeBackup) member {
 		ChunkSize: m.GetChunkSize(), StripeUnit: m.GetStripeUnit(), StripeCount: m.GetStripeCount(), Pool: m.GetPool(),
 		TakenUnixMs: m.GetTakenUnixMs(), FinishedUnixMs: m.GetFinishedUnixMs(), Parent: RefOf(m.GetParent()), Origin: RefOf(m.GetOrigin()),
 		UnchangedSince: RefOf(m.GetUnchangedSince()), DataBytes: m.GetDataBytes(), UploadedBytes: m.GetUploadedBytes(),
-		Sequence: m.GetSequence(), MaybeOlder: m.GetMaybeOlder(),
+		Sequence: m.GetSequence(), MaybeOlder: m.GetMaybeOlder(), Identity: diskid.Stored(m.GetIdentity()),
 	}
 }
 
@@ -152,7 +155,7 @@ func (r *backup) messages(cluster string, want func(*member) bool) (out []*metav
 			LogicalBlock: m.LogicalBlock, ChunkSize: m.ChunkSize, StripeUnit: m.StripeUnit, StripeCount: m.StripeCount, Pool: m.Pool,
 			TakenUnixMs: m.TakenUnixMs, FinishedUnixMs: m.FinishedUnixMs, Group: group, Parent: m.Parent.Message(), Origin: m.Origin.Message(),
 			UnchangedSince: m.UnchangedSince.Message(), Scheduled: r.Scheduled, DataBytes: m.DataBytes, UploadedBytes: m.UploadedBytes,
-			VerifiedUnixMs: m.VerifiedUnixMs, Damage: m.Damage, Sequence: m.Sequence, MaybeOlder: m.MaybeOlder,
+			VerifiedUnixMs: m.VerifiedUnixMs, Damage: m.Damage, Sequence: m.Sequence, MaybeOlder: m.MaybeOlder, Identity: m.Identity.Message(),
 		})
 	}
 	return out

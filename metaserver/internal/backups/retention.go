@@ -77,7 +77,7 @@ func (b *Backups) expired(l *list) (out []*backup) {
 		}
 	}
 
-	readers := b.readers(l.repository)
+	readers := b.inUse(l.repository)
 	for r, n := range votes {
 		unanimous := n == len(r.Members)
 		inUse := readers[r.ID] != nil

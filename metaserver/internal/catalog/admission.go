@@ -38,6 +38,8 @@ const (
 	// OpBecomeStandby turns an ordinary volume into a standby volume, and OpChangeStandby moves one to another standby.
 	OpBecomeStandby Operation = "become-standby"
 	OpChangeStandby Operation = "change-standby"
+	// OpChangeFill repairs or ends a fill.
+	OpChangeFill Operation = "change-fill"
 	// OpMove starts a move. OpMoveRound lets it take a temporary version, and OpMoveSwitch lets it switch to its copy.
 	// On nearly full disks they also depend on the volume's hosts: see move_space.go.
 	OpMove       Operation = "move"
@@ -72,33 +74,35 @@ var admissionTable = map[Operation][]bool{
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   unconfirmed
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   moving
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   reserved
-	OpAttach:                     {no, __, __, __, no, __, __, __, __, __, __, __, __, no, no, __, __},
-	OpMap:                        {__, __, __, __, no, no, __, no, __, __, __, __, __, __, __, __, __},
-	OpRename:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, __, __, __, __},
-	OpResize:                     {__, __, no, no, no, no, __, no, no, __, __, __, __, __, __, __, __},
-	OpReserve:                    {no, __, no, __, no, __, __, __, no, __, __, __, __, __, __, no, __},
-	OpAccept:                     {no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpLimitedUser:                {__, __, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpDelete:                     {__, __, __, no, __, __, __, __, no, __, no, no, __, __, __, __, __},
-	OpDeleteNow:                  {__, __, __, no, __, __, __, __, __, __, no, no, __, __, __, __, __},
-	OpUndelete:                   {no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpReconcile:                  {__, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpSnapshot:         {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, __, __},
-	snapshots.OpRollbackSnapshot: {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpDeleteSnapshot:   {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpSchedule:         {__, __, __, __, no, __, __, __, __, __, __, __, __, no, __, __, __},
-	snapshots.OpClone:            {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpRollback:         {no, __, no, __, no, no, __, no, no, __, __, __, no, __, __, __, __},
-	snapshots.OpFlatten:          {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, no, __},
-	snapshots.OpImport:           {__, __, __, __, no, __, no, __, __, __, __, __, __, __, __, __, __},
-	OpBackup:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, no, __, __, __},
-	OpReadBackup:                 {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpReceive:                    {__, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpBecomeStandby:              {no, no, no, no, no, no, __, no, no, no, __, __, no, __, __, no, no},
-	OpChangeStandby:              {__, no, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpMove:                       {no, no, no, __, no, no, __, no, no, no, __, __, no, no, no, __, no},
-	OpMoveRound:                  {__, no, no, no, __, __, __, __, no, __, __, __, __, __, __, __, __},
-	OpMoveSwitch:                 {__, no, no, no, __, __, __, __, no, no, no, no, __, __, __, __, __},
+	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   filling
+	OpAttach:                     {no, __, __, __, no, __, __, __, __, __, __, __, __, no, no, __, __, __},
+	OpMap:                        {__, __, __, __, no, no, __, no, __, __, __, __, __, __, __, __, __, __},
+	OpRename:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, __, __, __, __, __},
+	OpResize:                     {__, __, no, no, no, no, __, no, no, __, __, __, __, __, __, __, __, __},
+	OpReserve:                    {no, __, no, __, no, __, __, __, no, __, __, __, __, __, __, no, __, __},
+	OpAccept:                     {no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpLimitedUser:                {__, __, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpDelete:                     {__, __, __, no, __, __, __, __, no, __, no, no, __, __, __, __, __, __},
+	OpDeleteNow:                  {__, __, __, no, __, __, __, __, __, __, no, no, __, __, __, __, __, __},
+	OpUndelete:                   {no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpReconcile:                  {__, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpSnapshot:         {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, __, __, no},
+	snapshots.OpRollbackSnapshot: {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpDeleteSnapshot:   {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpSchedule:         {__, __, __, __, no, __, __, __, __, __, __, __, __, no, __, __, __, no},
+	snapshots.OpClone:            {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpRollback:         {no, __, no, __, no, no, __, no, no, __, __, __, no, __, __, __, __, __},
+	snapshots.OpFlatten:          {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, no, __, __},
+	snapshots.OpImport:           {__, __, __, __, no, __, no, __, __, __, __, __, __, __, __, __, __, __},
+	OpBackup:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, no, __, __, __, no},
+	OpReadBackup:                 {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpReceive:                    {__, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpBecomeStandby:              {no, no, no, no, no, no, __, no, no, no, __, __, no, __, __, no, no, no},
+	OpChangeStandby:              {__, no, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpChangeFill:                 {no, no, no, __, __, __, __, no, no, __, __, __, __, __, __, __, __, __},
+	OpMove:                       {no, no, no, __, no, no, __, no, no, no, __, __, no, no, no, __, no, no},
+	OpMoveRound:                  {__, no, no, no, __, __, __, __, no, __, __, __, __, __, __, __, __, __},
+	OpMoveSwitch:                 {__, no, no, no, __, __, __, __, no, no, no, no, __, __, __, __, __, __},
 }
 
 // volumeStates are the columns of admissionTable. Each returns the refusal if the volume is in that state, and nil otherwise.
@@ -120,6 +124,7 @@ var volumeStates = []func(admissionCheck) error{
 	admissionCheck.unconfirmed,
 	admissionCheck.moving,
 	admissionCheck.reserved,
+	admissionCheck.filling,
 }
 
 // Admit returns an error if the state of a volume forbids an operation. The caller holds the turn or the lock.
@@ -241,14 +246,16 @@ func (a admissionCheck) flattening() error {
 	return apierr.New(apierr.Precondition, "volume %q is being flattened: wait for that (ashlar volume flatten %[1]s --wait)", a.v.Name)
 }
 
-// cloneSource is the state of a volume while another one is being cloned from it.
+// cloneSource is the state of a volume while another one is being cloned, rolled back or filled from it.
 func (a admissionCheck) cloneSource() error {
 	users := 0
 	for _, count := range a.cat.awaited[a.v.CopyID()] {
 		users += count
 	}
-	if a.v.Clone.Work.Kind == snapshots.WorkRollback {
-		users -= len(a.v.Clone.Awaited())
+	for _, b := range a.v.Clone.Awaited(a.v.CopyID()) {
+		if b.Volume == a.v.CopyID() {
+			users--
+		}
 	}
 	if users <= 0 {
 		return nil
@@ -257,7 +264,8 @@ func (a admissionCheck) cloneSource() error {
 }
 
 func errSnapshotInUse(v *VolumeRecord) error {
-	return apierr.New(apierr.Precondition, "a clone or rollback from a snapshot of volume %q is in progress: try again in a moment", v.Name)
+	return apierr.New(apierr.Precondition, "a clone, rollback or fill from a snapshot of volume %q is in progress: "+
+		"try again when it has ended (ashlar cluster tasks)", v.Name)
 }
 
 // held is the state of a volume while an export or a job needs one of its snapshots.
@@ -316,4 +324,15 @@ func (a admissionCheck) reserved() error {
 		return nil
 	}
 	return apierr.New(apierr.Precondition, "volume %q is reserved: make it thin for now (ashlar volume set %[1]s --reserve=false)", a.v.Name)
+}
+
+// filling is the state of a volume with unfilled blocks, which a snapshot would lack.
+func (a admissionCheck) filling() error {
+	switch {
+	case !a.v.Clone.Filling():
+		return nil
+	case a.op == snapshots.OpSchedule:
+		return apierr.New(apierr.Precondition, "volume %s is being filled, so new writes have no snapshot or backup yet", a.v.Name)
+	}
+	return apierr.New(apierr.Precondition, "volume %q is being filled: wait for that (ashlar volume fill %[1]s --wait)", a.v.Name)
 }

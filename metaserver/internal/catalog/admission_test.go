@@ -157,6 +157,8 @@ func (r *rig) enter(id layout.VolumeID, state string) {
 				v.Clone.Work = snapshots.Work{Kind: snapshots.WorkRollback, To: snapshots.OriginOf(name, own)}
 			case "flattening":
 				v.Clone = snapshots.CloneState{Origin: other, Work: snapshots.Work{Kind: snapshots.WorkFlatten}}
+			case "filling":
+				v.Clone.Origin = snapshots.Origin{Name: "a@1", Size: v.Size, Ranges: 1, Number: 1, Fill: &snapshots.Fill{Backup: &snapshots.BackupSource{}}}
 			case "importing":
 				v.Clone.Work = snapshots.Work{Kind: snapshots.WorkImport}
 			case "restoring":
@@ -259,8 +261,7 @@ func (r *rig) operations() []testOperation {
 			return errorOf(r.Clones.Clone(ctx, &snapshots.CloneRequest{Volume: v.Name, Snapshot: "s", Name: "clone"}))
 		}},
 		{"rollback", func(ctx context.Context, v *VolumeRecord) error {
-			unused := func(context.Context, layout.VolumeID) error { return nil }
-			return errorOf(r.Clones.Rollback(ctx, &snapshots.RollbackRequest{Volume: v.Name, Snapshot: "s", Unused: unused}))
+			return errorOf(r.Clones.Rollback(ctx, rollbackTo(v.Name, "s")))
 		}},
 		{"flatten", func(ctx context.Context, v *VolumeRecord) error {
 			return errorOf(r.Clones.Flatten(ctx, v.Name, false, nil))

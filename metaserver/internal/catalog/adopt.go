@@ -158,6 +158,10 @@ func (vs *Volumes) avoidTwin(v *VolumeRecord) {
 			zap.String("volume", v.Name), zap.String("naa", hex.EncodeToString(v.NAA[:])))
 		v.NAA, v.Serial = vs.identity()
 	}
+	if other := vs.withForeignIdentity(v.Identity); other != nil && other.ID != v.ID && other.Trash == nil && other.NeedsConfirmation != ConfirmDeleted {
+		vs.cat.o.Log.Warn("a recovered volume loses the identity of its LUN, because another volume has it", zap.String("volume", v.Name))
+		v.Identity = nil
+	}
 }
 
 // freeName returns a name that no other volume has, and that begins like that of v, and so has the same owner. The caller

@@ -49,6 +49,10 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 		return err
 	}
 	v := out.Volume
+	if v.Identity != nil {
+		return apierr.New(apierr.Precondition, "volume %q has kept the identity of another SAN's LUN, and a bound host would look for it "+
+			"in vain: map it to a target instead (ashlar target map)", v.Name)
+	}
 	t, err := ts.bindingTarget(v)
 	if err != nil {
 		return err

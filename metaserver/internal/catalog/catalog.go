@@ -138,6 +138,7 @@ type Catalog struct {
 	Discovery    *Discovery
 	Inbound      *Inbound
 	Moves        *Moves
+	Fills        *Fills
 	JobSpace     *JobSpace
 
 	o Options
@@ -145,7 +146,7 @@ type Catalog struct {
 	w       *metastore.Writer
 	ids     *metastore.IDs[ids]
 	revoker *revoker
-	// awaited holds the snapshots from which a clone or rollback is in progress.
+	// awaited holds the snapshots from which a clone, rollback or fill is in progress.
 	awaited snapshots.Uses
 	changes changeSet
 	// reserved is what the disks were told to keep for each copy, and holds are the reservations that no record has yet. The lock
@@ -194,6 +195,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	cat.Reconciler = newReconciler(cat)
 	cat.Inbound = &Inbound{cat: cat}
 	cat.Moves = newMoves(cat)
+	cat.Fills = newFills(cat)
 	cat.JobSpace = &JobSpace{cat: cat}
 	cat.revoker = newRevoker(revokerOptions{
 		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now,

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -31,7 +32,7 @@ func (c cloneVolumes) Get(id layout.VolumeID) *snapshots.CloneVolume {
 		return nil
 	}
 	v := c.cat.Volumes.any(id)
-	return &snapshots.CloneVolume{Volume: s, Access: v.Access, CloneState: v.Clone}
+	return &snapshots.CloneVolume{Volume: s, Access: v.Access, LogicalBlock: v.LogicalBlock, CloneState: v.Clone}
 }
 
 func (c cloneVolumes) Admit(id layout.VolumeID, op Operation) error {
@@ -68,6 +69,23 @@ func (c cloneVolumes) Put(x *metastore.Tx, id layout.VolumeID, change snapshots.
 		next.DataEnd = 0
 	}
 	c.cat.Volumes.put(x, next)
+}
+
+func (c cloneVolumes) BeginRollback(x *metastore.Tx, id layout.VolumeID, s snapshots.CloneState) error {
+	next := c.cat.Access.nextRights(id)
+	next.Clone = s
+	if s.Work.To.Foreign(next.layoutMap()) {
+		if err := c.cat.Fills.makeRoom(next); err != nil {
+			return err
+		}
+	}
+	c.cat.Volumes.put(x, next)
+	x.Apply(c.cat.revoker.wake)
+	return nil
+}
+
+func (c cloneVolumes) Described(ctx context.Context, id layout.VolumeID) error {
+	return c.cat.Describer.awaitCurrent(ctx, id)
 }
 
 func (c cloneVolumes) Fenced(ctx context.Context, id layout.VolumeID) (bool, error) {
@@ -112,7 +130,8 @@ func (cat *Catalog) followLocked(old, v *VolumeRecord) {
 	cat.Moves.followLocked(old, v)
 	cat.followReserved(old, v)
 	cat.Snapshots.Use(was.Bases(), now.Bases())
-	cat.awaited.Change(was.Awaited(), now.Awaited())
+	cat.awaited.Change(was.Awaited(cmp.Or(old, v).CopyID()), now.Awaited(v.CopyID()))
+	cat.Fills.followLocked(v)
 	if v.Trash != nil || v.reconciling() {
 		now = snapshots.CloneState{} // the operation resumes afterwards
 	}

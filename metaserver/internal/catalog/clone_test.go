@@ -231,7 +231,8 @@ func (r *rig) clone(ctx context.Context, volume, name string) error {
 }
 
 func (r *rig) rollback(ctx context.Context, call string) error {
-	q := &snapshots.RollbackRequest{Volume: "a", Snapshot: "s", Call: call, Unused: func(context.Context, layout.VolumeID) error { return nil }}
+	q := rollbackTo("a", "s")
+	q.Call = call
 	_, err := r.Clones.Rollback(metastore.WithRequest(ctx, call), q)
 	return err
 }
@@ -402,4 +403,12 @@ func TestImport(t *testing.T) {
 		})
 		r.asked("write 8192 under 1", "drop 2@1", "raise 2 to 2")
 	})
+}
+
+// rollbackTo returns the request to roll an unused volume back to one of its snapshots.
+func rollbackTo(volume, snapshot string) *snapshots.RollbackRequest {
+	return &snapshots.RollbackRequest{
+		Volumes: []snapshots.RollbackVolume{{Name: volume, Snapshot: snapshot}},
+		Unused:  func(context.Context, []layout.VolumeID, []string) error { return nil },
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -156,6 +157,34 @@ func (d *Describer) await(ctx context.Context, id layout.VolumeID) {
 	ctx, cancel := context.WithTimeout(ctx, d.cat.o.RaiseWait)
 	defer cancel()
 	_ = d.until(ctx, func() bool { return !d.mu.changed[id] && !d.mu.busy[id] }) // Run keeps trying
+}
+
+// awaitCurrent returns nil once the copysets have the description of a volume as it is now.
+func (d *Describer) awaitCurrent(ctx context.Context, id layout.VolumeID) error {
+	if d.cat.o.Descriptions == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, d.cat.o.RaiseWait)
+	defer cancel()
+	for {
+		d.mu.Lock()
+		news := d.mu.news
+		d.mu.Unlock()
+
+		j, err := d.job(id)
+		digest := digestOf(j.descriptions)
+		d.mu.Lock()
+		current := digest != "" && d.mu.digests[id] == digest
+		d.mu.Unlock()
+		if current || err != nil {
+			return err
+		}
+		select {
+		case <-news:
+		case <-ctx.Done():
+			return errors.New("its copysets have yet to store the source, see ashlar cluster status")
+		}
+	}
 }
 
 // until waits until done, which is called with d.mu held, returns true.

@@ -61,6 +61,9 @@ func (cat *Catalog) describe(v *VolumeRecord) []*Description {
 	plain.Move = Move{}
 	plain.Stamps = VolumeStamps{}
 	plain.Clone.Work.Done = 0
+	if v.Clone.Filling() {
+		plain.Clone.ChangeFill(func(f *snapshots.Fill) { f.Done = 0 })
+	}
 	own := &Description{
 		Format: descriptionFormat, Volume: &plain, InTrash: v.Trash != nil, Reserved: cat.Reservations.registered(v.ID),
 		Unconfirmed: v.Trash != nil && v.Trash.Unconfirmed, Sanitize: cat.Reservations.of(v).State.Sanitize,

@@ -50,6 +50,8 @@ type ExportChanges struct {
 	// Volumes are those that are mapped, and include the volumes of Targets.
 	Volumes      []*VolumeRecord
 	Reservations []ReservationState
+	// Fills is as in View.
+	Fills map[layout.VolumeID]*FillStatus
 }
 
 // TakeExportChanges returns what has changed since the previous call, and the given targets. The first call returns
@@ -63,6 +65,7 @@ func (cat *Catalog) TakeExportChanges(targets ...string) *ExportChanges {
 		changed.target(iqn, cat.Targets.get(iqn))
 	}
 	out := &ExportChanges{TargetNames: slices.Collect(maps.Keys(changed.targets)), VolumeIDs: slices.Collect(maps.Keys(changed.volumes))}
+	out.Fills = cat.Fills.mu.status
 	for _, iqn := range out.TargetNames {
 		if t := cat.Targets.get(iqn); t != nil {
 			out.Targets = append(out.Targets, t)

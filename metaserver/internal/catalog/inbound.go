@@ -7,6 +7,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/internal/control/diskid"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -29,6 +30,8 @@ type InboundSpec struct {
 	VolumeSpec
 	// NAA is the identity of the volume. The zero value selects a new one.
 	NAA [16]byte
+	// Identity is as in VolumeRecord.
+	Identity *diskid.Identity
 	// DataBytes is the data in its backup.
 	DataBytes uint64
 }
@@ -83,7 +86,7 @@ func (in *Inbound) Plan(kind snapshots.InboundKind, specs []InboundSpec) (out []
 	vs := in.cat.Volumes
 	sizes := map[string]int64{}
 	for _, q := range specs {
-		if err := cmp.Or(q.Check(), in.checkIdentity(q.NAA)); err != nil {
+		if err := cmp.Or(q.Check(), in.checkIdentity(q.NAA), vs.checkForeignIdentity(q.Identity)); err != nil {
 			return nil, err
 		}
 		if slices.ContainsFunc(out, func(v *VolumeRecord) bool { return v.Name == q.Name || v.NAA == q.NAA && q.NAA != [16]byte{} }) {
@@ -103,7 +106,7 @@ func (in *Inbound) Plan(kind snapshots.InboundKind, specs []InboundSpec) (out []
 		}
 		out = append(out, &VolumeRecord{
 			Name: q.Name, Pool: q.Pool, Size: int64(q.Size), ChunkSize: q.ChunkSize, StripeUnit: q.StripeUnit, StripeCount: q.StripeCount,
-			LogicalBlock: q.LogicalBlock, Ranges: []layout.Range{{Chunks: chunks, Copysets: list}}, NAA: q.NAA,
+			LogicalBlock: q.LogicalBlock, Ranges: []layout.Range{{Chunks: chunks, Copysets: list}}, NAA: q.NAA, Identity: q.Identity,
 			Clone: snapshots.CloneState{Work: snapshots.Work{Bytes: q.DataBytes}},
 		})
 	}

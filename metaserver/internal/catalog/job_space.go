@@ -92,12 +92,16 @@ func lack(job string, short placement.Shortage) string {
 		short.Disk, format.EstimatedSize(short.Need-short.Free), job, placement.JobShare)
 }
 
-// unwritten returns what the flatten, import, restore or standby of a volume has yet to write, or nil. The space of a
+// unwritten returns what the flatten, fill, import, restore or standby of a volume has yet to write, or nil. The space of a
 // reserved volume is taken already.
 func (js *JobSpace) unwritten(v *VolumeRecord) copysetBytes {
 	bytes := v.Clone.Work.Bytes
+	fills := v.Clone.Fills()
+	for _, f := range fills {
+		bytes = f.Bytes
+	}
 	flattening := v.Clone.Work.Kind == snapshots.WorkFlatten
-	if bytes == 0 || v.Deleting || v.Reserved() || !flattening && !v.Clone.Preparing() {
+	if bytes == 0 || v.Deleting || v.Reserved() || !flattening && !v.Clone.Preparing() && len(fills) == 0 {
 		return nil
 	}
 	if !flattening {

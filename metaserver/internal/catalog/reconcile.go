@@ -96,7 +96,7 @@ func (r *reconciliation) correct(ctx context.Context, records []*snapshots.Recor
 		return err
 	}
 
-	r.next.Clone.Lost = r.states.Lost(0)
+	r.next.Clone.Lost = r.lostCopysets()
 	if r.moved() {
 		r.next.Clone.Replaced = snapshots.Replacement{} // its ranges are those of the old placement
 	}

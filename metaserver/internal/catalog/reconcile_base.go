@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
@@ -61,7 +62,7 @@ func unfinished(v *VolumeRecord, states snapshots.CopysetStates) bool {
 // cloneLost reports whether the volume is an unfinished clone whose snapshot is gone.
 func (r *reconciliation) cloneLost() bool {
 	w := &r.old.Clone.Work
-	if w.Kind != snapshots.WorkClone || !unfinished(r.old, r.states) {
+	if w.Kind != snapshots.WorkClone || w.To.Fill != nil || !unfinished(r.old, r.states) {
 		return false
 	}
 	base := w.To.Base()
@@ -78,10 +79,12 @@ func (r *reconciliation) base() {
 
 	// A REBASE that has reached only some copysets is completed, whether or not the record has it.
 	switch {
+	case r.resumeFill(last):
+		return
 	case unfinished(r.old, r.states):
 		s.Work.Decided = s.Work.Kind == snapshots.WorkRollback
 		if s.Work.Decided {
-			r.widen(&s.Work.To, func(c layout.CopysetID) bool { return r.states.Has(c, s.Work.To.Base().Version) })
+			r.widenTo(&s.Work.To)
 		}
 		return
 	case halfDone(r.states, last):
@@ -116,7 +119,7 @@ func (r *reconciliation) base() {
 	switch work.Kind {
 	case snapshots.WorkClone, snapshots.WorkRollback:
 		r.endRebase(&work, last, base, known)
-	case snapshots.WorkFlatten:
+	case snapshots.WorkFlatten, snapshots.WorkEndFill:
 		if !known || !base.Is() { // the base that it was copying is no longer the volume's
 			s.Work = snapshots.Work{}
 		}
@@ -165,9 +168,7 @@ func (r *reconciliation) adopt(number uint64, base layout.Base) {
 		return
 	}
 
-	if base.Volume == r.old.CopyID() { // only a clone's first REBASE names another volume's snapshot, and that one is recorded
-		s.Origin = snapshots.OriginOf(r.old.Name, r.snapshots[base.Version])
-	}
+	s.Origin = r.originOf(number, base)
 	r.next.Size = max(r.next.Size, s.Origin.Size)
 	r.next.DataEnd = max(r.next.DataEnd, s.Origin.DataEnd)
 
@@ -175,6 +176,28 @@ func (r *reconciliation) adopt(number uint64, base layout.Base) {
 	s.Origin.Number = number
 	s.Origin.Size = max(s.Origin.Size, s.Origin.DataEnd)
 	s.Origin.DataEnd = 0
+}
+
+// originOf returns the origin for the base of a REBASE.
+func (r *reconciliation) originOf(number uint64, base layout.Base) snapshots.Origin {
+	if base.Volume == r.old.CopyID() {
+		return snapshots.OriginOf(r.old.Name, r.snapshots[base.Version])
+	}
+	if o, _ := r.recorded(number); o.Base() == base {
+		return o
+	}
+	if r.old.Clone.Origin.Base() == base {
+		return r.old.Clone.Origin
+	}
+	return snapshots.Origin{ // salvages have lost the description
+		Bases: slices.Concat([]layout.Base{base}, r.inv.Bases(base)), Name: fmt.Sprint("snapshot number ", base.Version), Size: r.next.Size,
+	}
+}
+
+// widenTo is widen for the origin of a rollback that has yet to be completed.
+func (r *reconciliation) widenTo(o *snapshots.Origin) {
+	base := o.Base()
+	r.widen(o, func(c layout.CopysetID) bool { return r.inv[base.Volume].Has(c, base.Version) })
 }
 
 // widen gives an origin the entire new placement, minus the copysets that do not have it.
@@ -186,18 +209,14 @@ func (r *reconciliation) widen(o *snapshots.Origin, has func(layout.CopysetID) b
 // that applied it do not reveal its snapshot, the volume gets the content from before the rollback.
 func (r *reconciliation) finishRollback(number uint64, base layout.Base) {
 	kept := r.snapshots[before(r.states, number)]
-	to := kept
-	if base.Is() {
-		to = r.snapshots[base.Version]
-	}
-
 	w := snapshots.Work{
-		Kind: snapshots.WorkRollback, StartedUnixMs: r.cat.o.Now().UnixMilli(), To: snapshots.OriginOf(r.old.Name, to),
+		Kind: snapshots.WorkRollback, StartedUnixMs: r.cat.o.Now().UnixMilli(), To: snapshots.OriginOf(r.old.Name, kept),
 		KeepAs: kept.Name, Kept: kept.Cut, Decided: true,
 	}
 	if base.Is() { // otherwise store allocates a new number
+		w.To = r.originOf(number, base)
 		w.To.Number = number
 	}
-	r.widen(&w.To, func(c layout.CopysetID) bool { return r.states.Has(c, to.Cut) })
+	r.widenTo(&w.To)
 	r.next.Clone.Work = w
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// holdsMax bounds the holds of one call. It needs another only if its volume has changed meanwhile.
+// holdsMax bounds the holds of one call for one volume. It needs another only if the volume has changed meanwhile.
 const holdsMax = 3
 
 // spaceHold is a reservation that the disks enforce before any record has it. It exists only in memory, so it ends with its
@@ -33,14 +33,16 @@ func (unheldError) Error() string { return "the disks have yet to confirm the re
 // Holding calls change, which may reserve space, and calls it again when the disks keep that space.
 func (vs *Volumes) Holding(ctx context.Context, change func() error) error {
 	var holds []*spaceHold
+	attempts := map[string]int{}
 	defer func() { vs.cat.release(holds) }()
 	for {
 		err := change()
 		unheld, ok := errors.AsType[unheldError](err)
-		switch {
-		case !ok:
+		if !ok {
 			return err
-		case len(holds) == holdsMax:
+		}
+		attempts[unheld.volume.Name]++
+		if attempts[unheld.volume.Name] > holdsMax {
 			return apierr.New(apierr.Precondition, "volume %q keeps changing while its space is being reserved: try again", unheld.volume.Name)
 		}
 		h := &spaceHold{volume: unheld.volume, unborn: unheld.volume.ID == 0}

@@ -205,7 +205,7 @@ func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout
 	}
 
 	last, _ := lastRebase(states)
-	return !halfDone(states, last) && !unfinished(v, states)
+	return !halfDone(states, last) && !unfinished(v, states) && !fillDiffers(v, states)
 }
 
 // takesOver reports whether a restored record is the deletion of a copy (Moves.discard) that no copyset is known to have
@@ -228,6 +228,7 @@ func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe bool) *VolumeR
 	if next.Trash != nil {
 		next.Trash = rc.cat.Trash.restoredEntry(*next.Trash)
 	}
+	next.Clone.RestartFill()
 	next.Restore.UnixMs = rc.cat.o.Now().UnixMilli()
 	next.Restore.Above = above
 	next.Restore.Grace = rc.cat.o.Store.Uptime.Now() + restoreGrace

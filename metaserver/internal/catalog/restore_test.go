@@ -395,7 +395,7 @@ func TestUndoAtTheLimit(t *testing.T) {
 		r := newRig(t)
 		ctx := t.Context()
 		back := func(to string) error {
-			_, err := r.Clones.Rollback(ctx, &snapshots.RollbackRequest{Volume: "a", Snapshot: to, Unused: func(context.Context, layout.VolumeID) error { return nil }})
+			_, err := r.Clones.Rollback(ctx, rollbackTo("a", to))
 			return err
 		}
 		last := "s"

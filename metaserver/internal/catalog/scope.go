@@ -36,7 +36,9 @@ type Subjects struct {
 	// Volumes are names or naa:HEX, and NewName is a name that a volume is to get.
 	Volumes []string
 	NewName string
-	IDs     []layout.VolumeID
+	// NewNames are further such names.
+	NewNames []string
+	IDs      []layout.VolumeID
 	// Trashed is a name, an id or naa:HEX in the trash.
 	Trashed string
 	// Binds is true if the request changes the bindings of Volumes.
@@ -77,6 +79,11 @@ func (cat *Catalog) checkScope(s *Scope, q *Subjects, mustExist bool) error {
 	for _, id := range q.IDs {
 		if v := cat.Volumes.any(id); v == nil || !s.Covers(v.Name) {
 			return apierr.New(apierr.NotFound, "there is no volume %d", id)
+		}
+	}
+	for _, name := range q.NewNames {
+		if err := s.checkName(name); err != nil {
+			return err
 		}
 	}
 	return cmp.Or(s.checkName(q.NewName), cat.checkTrashed(s, q.Trashed, mustExist))

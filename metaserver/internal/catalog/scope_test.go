@@ -11,7 +11,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 func (r *rig) within(quota uint64, volumes ...string) context.Context {
@@ -64,9 +63,7 @@ func TestQuota(t *testing.T) {
 		r.must(r.rollback(ctx, "shrink"))
 		r.must(r.clone(ctx, "a", "a2"))
 		undo := func(ctx context.Context) error {
-			_, err := r.Clones.Rollback(ctx, &snapshots.RollbackRequest{
-				Volume: "a", Snapshot: "large", Unused: func(context.Context, layout.VolumeID) error { return nil },
-			})
+			_, err := r.Clones.Rollback(ctx, rollbackTo("a", "large"))
 			return err
 		}
 		over(undo(ctx))

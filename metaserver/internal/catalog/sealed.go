@@ -18,7 +18,29 @@ func SealedTables() []seal.Table {
 		return fields
 	})
 	apart := seal.TableOf(grantTable, func(_ string, g *grantRecord) []seal.Field { return g.fields(g.Target) })
-	return []seal.Table{listed, apart}
+	volumes := seal.TableOf(volumeTable, func(_ string, v *VolumeRecord) []seal.Field { return v.sealedFields() })
+	trash := seal.TableOf(trashTable, func(_ string, r *trashRecord) []seal.Field { return r.Volume.sealedFields() })
+	return []seal.Table{listed, apart, volumes, trash}
+}
+
+// LoginPlace returns the place at which the login for a LUN is sealed. Whoever can only write to etcd therefore cannot redirect it.
+func LoginPlace(url string) string { return "lun\x00" + url }
+
+// sealedFields returns the login of a fill from a LUN. v may be nil.
+func (v *VolumeRecord) sealedFields() (fields []seal.Field) {
+	if v == nil {
+		return nil
+	}
+	for _, f := range v.Clone.Fills() {
+		if f.LUN != nil {
+			fields = append(fields, seal.Field{Sealed: f.LUN.SealedLogin, Place: LoginPlace(f.LUN.URL), Secrets: seal.Whole(seal.Secret{
+				Kind: "san", Subject: "login of volume " + v.Name + " at " + f.LUN.URL,
+				Advice:   "Logins at another SAN: change the CHAP secrets there, and put the new ones into FILE.",
+				Commands: []string{seal.Command("volume fill", v.Name, "--chap-file", "FILE")},
+			})})
+		}
+	}
+	return fields
 }
 
 // fields returns the sealed fields of an entry of the target iqn.

@@ -28,6 +28,9 @@ func (s snapshotVolumes) Get(id layout.VolumeID) *snapshots.Volume {
 		Name: v.Name, Serial: v.Serial, Map: v.layoutMap(), InTrash: v.Trash != nil, Bases: v.Clone.Origin.Bases,
 		DataEnd: v.DataEnd, Reconciling: v.reconciling(), MayHaveLost: v.Clone.Lost, Receiving: v.Clone.Inbound, Pinned: v.Move.pinned(),
 	}
+	if v.Clone.Filling() {
+		out.MayHaveLost = v.copysets()
+	}
 	out.Rests = s.cat.Rests(v)
 	if s.cat.o.Store.Uptime.Now() < v.Restore.Grace || v.Restore.Grace == 0 && v.Restore.Recent(s.cat.o.Now()) {
 		out.KeepBelow = v.Restore.Above

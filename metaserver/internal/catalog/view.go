@@ -28,6 +28,8 @@ type View struct {
 	WorkErrors map[layout.VolumeID]string
 	// BaseOwners maps each of those bases to snapshots.Snapshots.OwnerOf its copy.
 	BaseOwners map[layout.Base]layout.VolumeID
+	// Fills has the state of each fill.
+	Fills map[layout.VolumeID]*FillStatus
 	// Losses has the last count of each volume with lost blocks.
 	Losses map[layout.VolumeID]*snapshots.Loss
 	// ReconcileErrors maps each volume whose reconciliation cannot finish to the reason.
@@ -69,6 +71,7 @@ func (cat *Catalog) view(volumes, trash []*VolumeRecord, targets []*TargetRecord
 		Volumes: volumes, Trash: trash, Targets: targets, Mapped: map[layout.VolumeID][]string{}, WorkErrors: cat.Clones.Errors(),
 		Sanitizing: map[layout.VolumeID]*reservation.Sanitize{}, BaseNames: map[layout.Base]string{}, BaseOwners: map[layout.Base]layout.VolumeID{},
 		ReconcileErrors: cat.Reconciler.mu.errors, Losses: cat.Clones.Losses.Last(), MoveTroubles: maps.Clone(cat.Moves.mu.troubles),
+		Fills: cat.Fills.mu.status,
 	}
 	for _, r := range slices.Concat(volumes, trash) {
 		if b := r.Clone.Origin.Base(); b.Is() && v.BaseNames[b] == "" {

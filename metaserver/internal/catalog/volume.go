@@ -15,6 +15,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/diskid"
 	"github.com/ashlar-storage/ashlar/internal/control/naa"
 	"github.com/ashlar-storage/ashlar/internal/control/productid"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -86,6 +87,8 @@ type VolumeRecord struct {
 	Move Move            `json:"move,omitzero"`
 	// Product is empty in old records; see package productid. It never changes.
 	Product string `json:"product,omitempty"`
+	// Identity, if not nil, is what hosts see in place of NAA and Serial. It is set from level.Fills on.
+	Identity *diskid.Identity `json:"identity,omitempty"`
 	// RangeSnapshots maps the first chunk of each range that a resize has added to the next snapshot number at that time.
 	// Old records lack it. It is replaced, never modified.
 	RangeSnapshots map[uint32]uint64 `json:"range_snapshots,omitempty"`
@@ -360,32 +363,39 @@ func (vs *Volumes) create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord,
 		if rec, err = vs.vacant(q.Name, q.Request); rec != nil || err != nil {
 			return err
 		}
-		chunks := uint32(layout.ChunksFor(int64(q.Size), q.ChunkSize, q.StripeCount))
-		reserve := vs.reservesNew(q.Pool, q.Reserve)
-		list := vs.cat.heldCopysets(&VolumeRecord{Name: q.Name, Pool: q.Pool, ChunkSize: q.ChunkSize}, layout.Range{Chunks: chunks})
-		if list == nil {
-			list, err = vs.place(q.Pool, chunks, q.ChunkSize)
-		}
-		if reserve {
-			err = explainFull(err, q.Name, q.Pool, q.Size)
-		}
+		rec, err = vs.newRecord(&q)
 		if err != nil {
 			return err
-		}
-		rec = &VolumeRecord{
-			Name: q.Name, Pool: q.Pool, Size: int64(q.Size), ChunkSize: q.ChunkSize, StripeUnit: q.StripeUnit, StripeCount: q.StripeCount,
-			LogicalBlock: q.LogicalBlock, Ranges: []layout.Range{{First: 0, Chunks: chunks, Copysets: list}}, Request: q.Request,
-			Labels: q.Labels,
 		}
 		if q.Import {
 			rec.Clone.Work = snapshots.Work{Kind: snapshots.WorkImport, StartedUnixMs: vs.cat.o.Now().UnixMilli()}
 		}
-		return vs.addReserving(x, rec, reserve)
+		return vs.addReserving(x, rec, vs.reservesNew(q.Pool, q.Reserve))
 	})
 	if err != nil {
 		return nil, err
 	}
 	return rec, nil
+}
+
+// newRecord places a new volume, and returns its record without an id. The caller holds the turn.
+func (vs *Volumes) newRecord(q *VolumeSpec) (rec *VolumeRecord, err error) {
+	chunks := uint32(layout.ChunksFor(int64(q.Size), q.ChunkSize, q.StripeCount))
+	list := vs.cat.heldCopysets(&VolumeRecord{Name: q.Name, Pool: q.Pool, ChunkSize: q.ChunkSize}, layout.Range{Chunks: chunks})
+	if list == nil {
+		list, err = vs.place(q.Pool, chunks, q.ChunkSize)
+	}
+	if vs.reservesNew(q.Pool, q.Reserve) {
+		err = explainFull(err, q.Name, q.Pool, q.Size)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &VolumeRecord{
+		Name: q.Name, Pool: q.Pool, Size: int64(q.Size), ChunkSize: q.ChunkSize, StripeUnit: q.StripeUnit, StripeCount: q.StripeCount,
+		LogicalBlock: q.LogicalBlock, Ranges: []layout.Range{{First: 0, Chunks: chunks, Copysets: list}}, Request: q.Request,
+		Labels: q.Labels,
+	}, nil
 }
 
 // vacant returns an error if no volume of this name can be created. If an earlier attempt of the call created the

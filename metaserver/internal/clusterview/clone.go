@@ -24,7 +24,7 @@ func (p *View) addClone(out *metav1.Volume, v *catalog.VolumeRecord) {
 			Flatten: flattenAdvice(len(s.Origin.Bases)),
 		}
 	}
-	if s.Work.Kind != "" {
+	if s.Work.Kind != "" && s.Work.Kind != snapshots.WorkEndFill {
 		out.Work = &metav1.Work{Kind: cmp.Or(string(s.Inbound.Kind), string(s.Work.Kind)), StartedUnixMs: s.Work.StartedUnixMs, Error: p.Catalog.WorkErrors[v.ID]}
 	}
 	if s.Work.Kind == snapshots.WorkFlatten {

@@ -37,6 +37,11 @@ func (p *View) Tasks(scrubs map[layout.ChunkserverID]*metav1.Scrubbing) []*metav
 				Kind: w.GetKind(), Subject: "volume " + v.Name, Done: w.GetDone(), Total: w.GetTotal(), StartedUnixMs: w.GetStartedUnixMs(), Error: w.GetError(),
 			})
 		}
+		if f := p.Fill(v); f != nil {
+			out = append(out, &metav1.Task{
+				Kind: "fill", Subject: "volume " + v.Name, Done: f.GetDone(), Total: f.GetTotal(), StartedUnixMs: f.GetStartedUnixMs(), Error: f.GetError(),
+			})
+		}
 		if m := p.move(v); v.Move.Running() {
 			out = append(out, &metav1.Task{
 				Kind: "volume-move", Subject: "volume " + v.Name, Done: m.GetDone(), Total: m.GetTotal(), StartedUnixMs: m.GetStartedUnixMs(), Error: m.GetError(),

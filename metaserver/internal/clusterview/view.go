@@ -115,7 +115,10 @@ func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 		StripeCount: v.StripeCount, LogicalBlock: v.LogicalBlock, Naa: v.NAA[:], Serial: v.Serial,
 		AccessGeneration: uint64(v.Access), CreatedUnixMs: v.CreatedUnixMs, State: metav1.VolumeState_VOLUME_STATE_ACTIVE,
 		Rollbacks: v.Clone.Rollbacks, Salvage: v.Salvage.Number, Withheld: v.Withheld(), Limit: Limit(v.HostLimit()),
-		CopyId: uint64(v.Copy), ProductId: v.ProductID(),
+		CopyId: uint64(v.Copy), ProductId: v.ProductID(), Identity: v.Identity.Message(),
+	}
+	if v.Clone.Filling() {
+		out.Fill = &metav1.Fill{Number: v.Clone.Origin.Number}
 	}
 	switch {
 	case v.Deleting:
@@ -145,6 +148,7 @@ func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *met
 	out.Pool = v.Pool
 	out.Limit = Limit(v.Limit)
 	out.Move = p.move(v)
+	out.Fill = p.Fill(v)
 	out.Snapshots = uint32(p.Catalog.Snapshots[v.CopyID()].Ready)
 	out.SnapshotBytes = p.Cluster.Kept[v.CopyID()].Bytes
 	p.addClone(out, v)

@@ -55,6 +55,9 @@ type facts interface {
 	// Commands that wait at the gateways.
 	Wait(layout.VolumeID) clusterview.Wait
 
+	// Volumes that are being filled.
+	Fill(*catalog.VolumeRecord) *metav1.Fill
+
 	// Broken rules of placement, and their repair.
 	Violations() []placement.Violation
 	FirstStalled([]placement.Violation) (topology.Copyset, bool)

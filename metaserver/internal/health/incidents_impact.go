@@ -118,6 +118,18 @@ func (x *impact) addUnavailable() {
 		}),
 			"reads of the lost blocks of %s fail.", "reads of the lost blocks of %s fail.")
 	}
+	if waiting := x.alarms.of(alarm.FillStalled, alarm.FillStopped); len(waiting) > 0 {
+		x.describe(x.namedVolumes(waiting), "reads of the unfilled blocks of %s wait.", "reads of the unfilled blocks of %s wait.")
+	}
+	if failing := x.alarms.of(alarm.FillUnreadable); len(failing) > 0 {
+		x.describe(x.namedVolumes(failing), "reads of some unfilled blocks of %s fail.", "reads of some unfilled blocks of %s fail.")
+	}
+}
+
+// namedVolumes returns the volumes that some alarms are about.
+func (x *impact) namedVolumes(alarms alarmList) []*catalog.VolumeRecord {
+	names := alarms.names("volume")
+	return x.volumesWhere(func(v *catalog.VolumeRecord) bool { return slices.Contains(names, v.Name) })
 }
 
 // addLastPaths adds the hosts that cannot reach their volumes.

@@ -67,6 +67,7 @@ func (p *cluster) problems(cat *catalog.Catalog, m *Input) []alarm.Alarm {
 	out.forecastProblems()
 	out.accessProblems(cat)
 	out.workProblems(cat)
+	out.fillProblems()
 	out.backupProblems()
 	out.controlProblems()
 	out.salvageProblems()

@@ -49,7 +49,7 @@ func (p *cluster) stayingVolumes(pool string) (out []placement.Volume) {
 		}
 		out = append(out, placement.Volume{
 			ID: v.CopyID(), Map: v.Content().Map, Bases: bases, Bytes: stored(v.CopyID()) + min(inherited, uint64(v.Size)),
-			Fixed: v.Clone.Preparing() || len(v.Clone.Lost) > 0 || v.DataEnd != 0,
+			Fixed: v.Clone.Preparing() || v.Clone.Filling() || len(v.Clone.Lost) > 0 || v.DataEnd != 0,
 		})
 	}
 	return out

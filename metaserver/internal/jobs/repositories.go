@@ -159,6 +159,20 @@ func (rs *Repositories) FindWritable(name string) (*Repository, error) {
 	return public(rs.find(name, true))
 }
 
+// Access returns the name and the secrets of the repository with an id. The caller must not modify them.
+func (rs *Repositories) Access(id string) (name string, access *metav1.RepositoryAccess, err error) {
+	for _, r := range rs.records() {
+		switch {
+		case r.ID != id:
+		case r.access == nil:
+			return "", nil, r.sealError()
+		default:
+			return r.Name, r.access, nil
+		}
+	}
+	return "", nil, apierr.New(apierr.NotFound, "the repository has been removed: see ashlar repository list")
+}
+
 // All returns the repositories, sorted by name.
 func (rs *Repositories) All() []*Repository {
 	var out []*Repository

@@ -273,3 +273,30 @@ func (ws *Workers) Addresses() []string {
 	}
 	return out
 }
+
+// Listener is a worker that has reported an address.
+type Listener struct {
+	Name, Address string
+	Up, OnWitness bool
+}
+
+// Listeners returns the workers with an address, sorted by name.
+func (ws *Workers) Listeners() (out []Listener) {
+	ws.e.mu.Lock()
+	defer ws.e.mu.Unlock()
+	for _, w := range sorted(ws.all) {
+		if w.Address != "" {
+			out = append(out, Listener{Name: w.Name, Address: w.Address, Up: ws.upLocked(w), OnWitness: w.onWitness})
+		}
+	}
+	return out
+}
+
+// Admit notes a call of a worker, and returns an error if the worker may not work for the cluster. machine is as for Report.
+func (ws *Workers) Admit(id *metav1.WorkerIdentity, machine string) error {
+	onWitness := ws.isWitness(machine)
+	ws.e.mu.Lock()
+	defer ws.e.mu.Unlock()
+	_, err := ws.heardLocked(id, machine, onWitness)
+	return err
+}

@@ -6,12 +6,15 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/ashlar-storage/ashlar/internal/control/sanurl"
 )
 
 // Limits for a request in the audit log. Each field is shortened by itself, so a long one cannot hide another.
@@ -73,7 +76,8 @@ func withoutSecrets(m protoreflect.Message) (public protoreflect.Message, found 
 			inner, secret := withoutSecrets(v.Message())
 			found = found || secret
 			return protoreflect.ValueOfMessage(inner)
-		case f.Kind() == protoreflect.StringKind && strings.Contains(string(f.Name()), "secret"), f.Name() == "access_key_id":
+		case f.Kind() == protoreflect.StringKind && strings.Contains(string(f.Name()), "secret"), f.Name() == "access_key_id",
+			f.Name() == "url" && !f.IsList() && hasCredentials(v.String()):
 			found = true
 			return protoreflect.ValueOfString("(hidden)")
 		}
@@ -94,6 +98,12 @@ func withoutSecrets(m protoreflect.Message) (public protoreflect.Message, found 
 		}
 	}
 	return public, found
+}
+
+// hasCredentials reports whether the URL of a LUN has credentials. It is refused then.
+func hasCredentials(url string) bool {
+	_, err := sanurl.Parse(url)
+	return errors.Is(err, sanurl.ErrCredentials)
 }
 
 // shorten applies the limits of the audit log to each field of a message. Labels are bounded before an entry is stored.

@@ -27,11 +27,23 @@ func (t *activeTerm) nameSubject(ctx context.Context, request any) {
 		if e != nil {
 			addField(e, "volume_name", t.volumeName(r.GetVolumeId()))
 		}
+	case *metav1.CloneVolumesRequest: // the entry has only the first elements of a list
+		addField(e, "volume_names", firstNames(r.GetClones()))
+	case *metav1.RollbackVolumesRequest:
+		addField(e, "volume_names", firstNames(r.GetVolumes()))
 	case *metav1.DeleteVolumeRequest:
 		addField(e, "volume_name", t.deletedName(r.GetDeleted()))
 	case *metav1.UndeleteVolumeRequest:
 		addField(e, "volume_name", t.deletedName(r.GetVolume()))
 	}
+}
+
+// firstNames returns the names in a list, as far as the audit log takes them.
+func firstNames[T interface{ GetName() string }](list []T) (names []string) {
+	for _, item := range list[:min(len(list), textsMax)] {
+		names = append(names, shortText(item.GetName()))
+	}
+	return names
 }
 
 // nameDesignators adds the names of the volumes that a request refers to as naa:HEX.

@@ -3,7 +3,6 @@ package metarpc
 import (
 	"context"
 	"slices"
-	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -33,18 +32,36 @@ func (a *adminServer) changedVolume(ctx context.Context, id layout.VolumeID, nam
 
 // CloneVolume implements metav1.AdminServer.
 func (a *adminServer) CloneVolume(ctx context.Context, r *metav1.CloneVolumeRequest) (*metav1.Volume, error) {
-	t := termOf(ctx)
-	q := &snapshots.CloneRequest{Volume: r.GetVolume(), Snapshot: r.GetSnapshot(), Name: r.GetName(), Call: requestOf(ctx), Labels: r.GetLabels()}
-	q.Reserve = r.Reserve
-	if err := catalog.CheckLabels(q.Labels); err != nil {
-		return nil, err
-	}
+	ids, err := clone(ctx, r)
 	var id layout.VolumeID
-	err := t.Catalog.Volumes.Holding(ctx, func() (err error) {
-		id, err = t.Catalog.Clones.Clone(ctx, q)
+	if len(ids) > 0 {
+		id = ids[0]
+	}
+	return a.changedVolume(ctx, id, r.GetName(), err)
+}
+
+// CloneVolumes implements metav1.AdminServer.
+func (a *adminServer) CloneVolumes(ctx context.Context, r *metav1.CloneVolumesRequest) (*metav1.ChangedVolumes, error) {
+	ids, err := clone(ctx, r.GetClones()...)
+	return a.changedVolumes(ctx, ids, err)
+}
+
+func clone(ctx context.Context, requests ...*metav1.CloneVolumeRequest) (ids []layout.VolumeID, err error) {
+	var group []*snapshots.CloneRequest
+	for _, r := range requests {
+		if err := catalog.CheckLabels(r.GetLabels()); err != nil {
+			return nil, err
+		}
+		group = append(group, &snapshots.CloneRequest{
+			Volume: r.GetVolume(), Snapshot: r.GetSnapshot(), Name: r.GetName(), Call: requestOf(ctx), Labels: r.GetLabels(), Reserve: r.Reserve,
+		})
+	}
+	cat := termOf(ctx).Catalog
+	err = cat.Volumes.Holding(ctx, func() (err error) {
+		ids, err = cat.Clones.CloneGroup(ctx, group)
 		return err
 	})
-	return a.changedVolume(ctx, id, q.Name, err)
+	return ids, err
 }
 
 // FlattenVolume implements metav1.AdminServer.
@@ -52,25 +69,6 @@ func (a *adminServer) FlattenVolume(ctx context.Context, r *metav1.FlattenVolume
 	t := termOf(ctx)
 	_, err := t.Catalog.Clones.Flatten(ctx, r.GetName(), r.GetCancel(), t.Replicas)
 	return a.changedVolume(ctx, 0, r.GetName(), err)
-}
-
-// RollbackVolume implements metav1.AdminServer.
-func (a *adminServer) RollbackVolume(ctx context.Context, r *metav1.RollbackVolumeRequest) (*metav1.Volume, error) {
-	t := termOf(ctx)
-	q := &snapshots.RollbackRequest{Volume: r.GetName(), Snapshot: r.GetSnapshot(), KeepAs: r.GetKeepAs(), Call: requestOf(ctx)}
-	q.Unused = func(ctx context.Context, id layout.VolumeID) error {
-		if r.GetAttached() {
-			return nil
-		}
-		return t.checkUnused(ctx, q.Volume, a.s.viewOf(ctx, id).Catalog.Mapped[id])
-	}
-	id, err := t.Catalog.Clones.Rollback(ctx, q)
-	out, err := a.changedVolume(ctx, id, q.Volume, err)
-	if err != nil {
-		return nil, err
-	}
-	out.PendingGateways, err = t.Exports.await(ctx, t.Topology, time.Now().Add(confirmMax/2))
-	return out, err
 }
 
 // volumeSpec returns the specification of the requested volume.

@@ -214,7 +214,11 @@ func (e *Exports) catalogChanges(p *clusterview.View, cat *catalog.Catalog, c *c
 	for _, v := range c.Volumes {
 		e.volumes[v.ID] = v
 		e.countUses(v, 1)
-		x.Volumes = append(x.Volumes, clusterview.Exported(v))
+		m := clusterview.Exported(v)
+		if status := c.Fills[v.ID]; status != nil && m.GetFill() != nil {
+			m.Fill.Workers = status.Workers
+		}
+		x.Volumes = append(x.Volumes, m)
 	}
 	for _, r := range c.Reservations {
 		x.Reservations = append(x.Reservations, reservations(r))

@@ -19,6 +19,22 @@ func (a *adminServer) RestoreBackup(ctx context.Context, r *metav1.RestoreBackup
 	if j := t.Jobs.ByCall(call); call != "" && j != nil {
 		return j, nil
 	}
+	q, err := t.restoreRequest(ctx, r)
+	if err == nil {
+		err = t.revive(ctx, q)
+	}
+	if err != nil {
+		return nil, err
+	}
+	j, err := t.Restores.Restore(ctx, *q)
+	if err == nil && q.Revival != nil {
+		j.Settings = q.Revival.Steps
+	}
+	return j, err
+}
+
+// restoreRequest finds the backup of a request.
+func (t *activeTerm) restoreRequest(ctx context.Context, r *metav1.RestoreBackupRequest) (*restores.Request, error) {
 	selected, _, err := t.VolumeBackups.ResolveAsOf(ctx, r.GetBackup(), r.GetAsOfUnixMs())
 	if err != nil {
 		return nil, err
@@ -29,27 +45,24 @@ func (a *adminServer) RestoreBackup(ctx context.Context, r *metav1.RestoreBackup
 			return nil, err
 		}
 	}
-	q := restores.Request{
-		Backups: selected, Names: r.GetNames(), Suffix: r.GetSuffix(), Pool: r.GetPool(), KeepIdentity: r.GetKeepIdentity(), Call: call,
+	return &restores.Request{
+		Backups: selected, Names: r.GetNames(), Suffix: r.GetSuffix(), Pool: r.GetPool(), KeepIdentity: r.GetKeepIdentity(), Call: requestOf(ctx),
 		Latest:     r.GetBackup().GetId() == "latest" && r.GetAsOfUnixMs() == 0,
 		AsOfUnixMs: r.GetAsOfUnixMs(),
 		ZeroLost:   r.GetZeroLost(),
-	}
+	}, nil
+}
+
+// revive adds the former settings of the volumes to a request that keeps their identity.
+func (t *activeTerm) revive(ctx context.Context, q *restores.Request) (err error) {
 	if !q.KeepIdentity {
-		return t.Restores.Restore(ctx, q)
+		return nil
 	}
-	if err := t.Restores.Check(q); err != nil {
-		return nil, err
+	if err := t.Restores.Check(*q); err != nil {
+		return err
 	}
-	if q.Revival, err = t.Recoverer.Revival(ctx, selected, r.GetAsOfUnixMs()); err != nil {
-		return nil, err
-	}
-	j, err := t.Restores.Restore(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	j.Settings = q.Revival.Steps
-	return j, nil
+	q.Revival, err = t.Recoverer.Revival(ctx, q.Backups, q.AsOfUnixMs)
+	return err
 }
 
 // CreateStandby implements metav1.AdminServer.

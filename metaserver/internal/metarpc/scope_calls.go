@@ -35,6 +35,18 @@ var limitedCalls = map[string]limitedCall{
 	metav1.Admin_CloneVolume_FullMethodName: allow(func(r *metav1.CloneVolumeRequest) catalog.Subjects {
 		return catalog.Subjects{Volumes: []string{r.GetVolume()}, NewName: r.GetName()}
 	}, replyFilter.volume),
+	metav1.Admin_CloneVolumes_FullMethodName: allow(func(r *metav1.CloneVolumesRequest) (s catalog.Subjects) {
+		for _, c := range r.GetClones() {
+			s.Volumes, s.NewNames = append(s.Volumes, c.GetVolume()), append(s.NewNames, c.GetName())
+		}
+		return s
+	}, replyFilter.changedVolumes),
+	metav1.Admin_RollbackVolumes_FullMethodName: allow(func(r *metav1.RollbackVolumesRequest) (s catalog.Subjects) {
+		for _, v := range r.GetVolumes() {
+			s.Volumes = append(s.Volumes, v.GetName(), v.GetSnapshotVolume())
+		}
+		return s
+	}, replyFilter.changedVolumes),
 	metav1.Admin_DeleteVolume_FullMethodName: allow(func(r *metav1.DeleteVolumeRequest) catalog.Subjects {
 		if r.GetDeleted() != "" {
 			return catalog.Subjects{Trashed: r.GetDeleted()}

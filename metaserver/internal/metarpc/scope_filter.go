@@ -55,6 +55,10 @@ func (f replyFilter) volume(v *metav1.Volume) error {
 	if w := v.GetWork(); w.GetKind() == string(snapshots.InboundRestore) || w.GetKind() == string(snapshots.InboundStandby) {
 		hideError(&w.Error)
 	}
+	if fill := v.GetFill(); fill != nil && (fill.GetKind() != "snapshot" || !f.Covers(fill.GetSource())) {
+		fill.Source, fill.Repository = "(a source outside the prefix)", ""
+		hideError(&fill.Error)
+	}
 	for _, b := range v.GetBackups() {
 		hideError(&b.Error)
 	}
@@ -62,6 +66,11 @@ func (f replyFilter) volume(v *metav1.Volume) error {
 		hideError(&gap.Detail)
 		hideError(&gap.Cause)
 	}
+	return nil
+}
+
+func (f replyFilter) changedVolumes(r *metav1.ChangedVolumes) error {
+	r.Volumes = accepted(r.GetVolumes(), f.volume)
 	return nil
 }
 

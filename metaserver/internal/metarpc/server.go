@@ -29,6 +29,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/fills"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
@@ -79,6 +80,8 @@ type Term struct {
 	VolumeBackups *backups.Backups
 	// Restores runs the restores of volumes, and the standbys.
 	Restores *restores.Manager
+	// Fills runs the fills of volumes.
+	Fills *fills.Manager
 	// Recoverer recreates a lost cluster in this one.
 	Recoverer *recovery.Recoverer
 	// Jobs holds the repositories, the workers and their jobs.

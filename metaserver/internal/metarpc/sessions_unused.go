@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
@@ -13,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 const (
@@ -25,6 +27,17 @@ const (
 )
 
 var passAttached = action.RollbackAttached.Say("pass --attached")
+
+// checkAllUnused is checkUnused for several volumes, whose LUNs are in mapped. They wait for the gateways' reports together.
+func (t *activeTerm) checkAllUnused(ctx context.Context, volumes []string, ids []layout.VolumeID, mapped map[layout.VolumeID][]string) error {
+	refusals := make([]error, len(ids))
+	var wg sync.WaitGroup
+	for i, id := range ids {
+		wg.Go(func() { refusals[i] = t.checkUnused(ctx, volumes[i], mapped[id]) })
+	}
+	wg.Wait()
+	return cmp.Or(refusals...)
+}
 
 // checkUnused rejects the rollback of a volume while a host may have a target with one of the volume's LUNs ("IQN/LUN").
 func (t *activeTerm) checkUnused(ctx context.Context, volume string, luns []string) error {

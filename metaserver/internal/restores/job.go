@@ -10,6 +10,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/diskid"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
@@ -87,6 +88,7 @@ func (m *Manager) specOf(b *metav1.VolumeBackup, name, pool string, identity boo
 	q.DataBytes = min(b.GetDataBytes(), b.GetSize())
 	if identity {
 		q.NAA, err = identityOf(b)
+		q.Identity = diskid.Stored(b.GetIdentity())
 	}
 	return q, err
 }

@@ -45,35 +45,46 @@ func (m *Manager) Check(q Request) error {
 	})
 }
 
-// planRestore returns the records of the new volumes. The caller holds the turn or the lock.
-func (m *Manager) planRestore(q *Request) ([]*catalog.VolumeRecord, error) {
-	var sources []string
+// names returns the name of the volume for each backup.
+func (q *Request) names() ([]string, error) {
+	var sources, suffixed []string
 	for _, b := range q.Backups {
-		sources = append(sources, b.GetVolume())
+		sources, suffixed = append(sources, b.GetVolume()), append(suffixed, b.GetVolume()+q.Suffix)
 	}
 	switch n := len(sources); {
 	case n == 0 || n > groupMax:
 		return nil, apierr.New(apierr.Invalid, "a restore needs 1 to %d volumes, not %d", groupMax, n)
-	case len(q.Names) > 0 && q.Suffix != "":
+	case len(q.Names) == 0:
+		return suffixed, nil
+	case q.Suffix != "":
 		return nil, apierr.New(apierr.Invalid, "specify either new names or a suffix, not both")
-	case len(q.Names) > 0 && len(q.Names) != n:
+	case len(q.Names) != n:
 		return nil, apierr.New(apierr.Invalid, "specify one name for each volume of the backup (%s), or select a single volume as VOLUME@ID", strings.Join(sources, ","))
 	}
+	return q.Names, nil
+}
 
-	var specs []catalog.InboundSpec
-	for i, b := range q.Backups {
-		name := b.GetVolume() + q.Suffix
-		if len(q.Names) > 0 {
-			name = q.Names[i]
-		}
+// specsOf describes the new volumes. The caller holds the turn or the lock.
+func (m *Manager) specsOf(q *Request) (specs []catalog.InboundSpec, err error) {
+	names, err := q.names()
+	for i, name := range names {
 		if v, err := m.volumes.Named(name); err == nil {
-			return nil, apierr.New(apierr.Exists, "volume %q already exists, and a restore never overwrites a volume: choose another name with --to or --suffix", v.Name)
+			return nil, apierr.New(apierr.Exists, "volume %q already exists: choose another name with --to or --suffix, or restore in place with --into", v.Name)
 		}
-		spec, err := m.specOf(b, name, q.Pool, q.KeepIdentity)
+		spec, err := m.specOf(q.Backups[i], name, q.Pool, q.KeepIdentity)
 		if err != nil {
 			return nil, err
 		}
 		specs = append(specs, spec)
+	}
+	return specs, err
+}
+
+// planRestore returns the records of the new volumes. The caller holds the turn or the lock.
+func (m *Manager) planRestore(q *Request) ([]*catalog.VolumeRecord, error) {
+	specs, err := m.specsOf(q)
+	if err != nil {
+		return nil, err
 	}
 	return m.volumes.Plan(snapshots.InboundRestore, specs)
 }

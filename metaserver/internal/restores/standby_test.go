@@ -31,8 +31,10 @@ func (s *site) polled() {
 }
 
 func (s *site) rollback(volume, snapshot string) {
-	unused := func(context.Context, layout.VolumeID) error { return nil }
-	s.must(last(s.active().cat.Clones.Rollback(s.t.Context(), &snapshots.RollbackRequest{Volume: volume, Snapshot: snapshot, Unused: unused})))
+	s.must(last(s.active().cat.Clones.Rollback(s.t.Context(), &snapshots.RollbackRequest{
+		Volumes: []snapshots.RollbackVolume{{Name: volume, Snapshot: snapshot}},
+		Unused:  func(context.Context, []layout.VolumeID, []string) error { return nil },
+	})))
 }
 
 func TestStandby(t *testing.T) {

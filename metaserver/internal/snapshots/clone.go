@@ -66,8 +66,10 @@ func (c *Clones) origin(volume, snapshot string, kind WorkKind) (*CloneVolume, O
 // reach checks that all copysets of m respond and have the snapshot. Otherwise the operation would start but not
 // finish.
 func (c *Clones) reach(ctx context.Context, m *layout.Map, o *Origin) error {
-	base := o.Base()
-	have := o.Placed(m).Copysets()
+	base, have := layout.Base{Volume: m.CopyID()}, []layout.CopysetID(nil)
+	if o.Fill == nil {
+		base, have = o.Base(), o.Placed(m).Copysets()
+	}
 	err := askCopysets(ctx, m.Copysets(), reachMax, func(ctx context.Context, id layout.CopysetID) error {
 		step := cut.Wake
 		if slices.Contains(have, id) {
@@ -101,49 +103,99 @@ func (c *Clones) begun(name, call string) layout.VolumeID {
 	return 0
 }
 
+// checkGroup returns an error unless so many volumes can be cloned or rolled back together.
+func checkGroup(volumes int) error {
+	if volumes == 0 || volumes > volumesMax {
+		return apierr.New(apierr.Invalid, "specify 1 to %d volumes, not %d", volumesMax, volumes)
+	}
+	return nil
+}
+
 // Clone creates a volume with the content of a snapshot, and returns when it is available to hosts. If ctx is done
 // first, the clone continues, and a retry of the call waits for it.
 func (c *Clones) Clone(ctx context.Context, q *CloneRequest) (layout.VolumeID, error) {
-	if id := c.begun(q.Name, q.Call); id != 0 {
-		return id, c.await(ctx, id, q.Call)
-	}
-	v, o, err := c.source(q)
-	if err == nil {
-		err = c.reach(ctx, o.Placed(v.Map), &o)
-	}
-	if err != nil {
+	ids, err := c.CloneGroup(ctx, []*CloneRequest{q})
+	if len(ids) == 0 {
 		return 0, err
 	}
-	var id layout.VolumeID
-	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
-		v, o, err := c.origin(q.Volume, q.Snapshot, WorkClone)
-		if err != nil {
-			return err
-		}
-		o.Number = c.o.Snapshots.Number(x)
-		x.Quiet = true
-		work := Work{Kind: WorkClone, StartedUnixMs: c.o.Now().UnixMilli(), To: o}
-		id, err = c.o.Volumes.Add(x, q.Name, q.Labels, q.Reserve, o.Placed(v.Map), CloneState{Request: q.Call, Work: work})
-		return err
-	})
-	if err != nil {
-		return 0, err
-	}
-	return id, c.await(ctx, id, q.Call)
+	return ids[0], err
 }
 
-// rebase sets the volume's new base in all its copysets, and finishes the operation. In copysets that the snapshot does
-// not use, the volume becomes empty.
-func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
-	to := v.Work.To
+// CloneGroup is like Clone for several requests of one call. It creates all volumes, or none.
+func (c *Clones) CloneGroup(ctx context.Context, group []*CloneRequest) (ids []layout.VolumeID, err error) {
+	if err := checkGroup(len(group)); err != nil {
+		return nil, err
+	}
+	call := group[0].Call
+	var clones []string
+	for _, q := range group {
+		if slices.Contains(clones, q.Name) {
+			return nil, apierr.New(apierr.Invalid, "volume %q is specified twice", q.Name)
+		}
+		clones = append(clones, q.Name)
+	}
+	if ids := c.Begun(clones, call); ids != nil {
+		return ids, c.Await(ctx, ids, call)
+	}
+	for _, q := range group {
+		v, o, err := c.source(q)
+		if err == nil {
+			err = c.reach(ctx, o.Placed(v.Map), &o)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
+		x.Quiet = true
+		for _, q := range group {
+			v, o, err := c.origin(q.Volume, q.Snapshot, WorkClone)
+			if err != nil {
+				return err
+			}
+			o.Number = c.o.Snapshots.Number(x)
+			work := Work{Kind: WorkClone, StartedUnixMs: c.o.Now().UnixMilli(), To: o}
+			id, err := c.o.Volumes.Add(x, q.Name, q.Labels, q.Reserve, o.Placed(v.Map), CloneState{Request: call, Work: work})
+			if err != nil {
+				return err
+			}
+			ids = append(ids, id)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return ids, c.Await(ctx, ids, call)
+}
+
+// inherit sets the volume's new base in all its copysets. In copysets that the snapshot does not use, the volume becomes
+// empty.
+func (c *Clones) inherit(ctx context.Context, v *CloneVolume) error {
+	to := &v.Work.To
 	have := to.Placed(v.Map).Copysets()
-	err := askCopysets(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
+	return askCopysets(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
 		var base layout.Base
 		if slices.Contains(have, id) {
 			base = to.Base()
 		}
 		return c.o.Copysets.Rebase(ctx, id, v.Map.CopyID(), to.Number, base)
 	})
+}
+
+// rebase gives the volume its new origin in all its copysets, and finishes the operation.
+func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
+	to := v.Work.To
+	if to.Fill != nil || v.Work.Kind == WorkRollback && to.Foreign(v.Map) {
+		if err := c.o.Volumes.Described(ctx, v.Map.Volume); err != nil {
+			return err
+		}
+	}
+	send := c.inherit
+	if to.Fill != nil {
+		send = c.unfill
+	}
+	err := send(ctx, v)
 	trimmed := to.DataEnd > to.Size
 	if err == nil && trimmed {
 		err = c.trim(ctx, v, &to)
@@ -159,10 +211,16 @@ func (c *Clones) rebase(ctx context.Context, v *CloneVolume) error {
 			s.Before = s.Work.KeepAs
 			next.Size = to.Size
 		}
+		if s.Filling() && s.Origin.Number == to.Number { // only a salvaged copyset lacked the LOSE, and the volume may have grown
+			next.Size = 0
+		}
 		s.Replaced = Replacement{to.Number, len(v.Map.Ranges)}
 		s.Lost = nil
 		if r := c.o.Snapshots.numbered(c.o.Snapshots.OwnerOf(to.Base().Volume), to.Base().Version); r != nil {
 			s.Lost = r.Lost
+		}
+		if to.Fill != nil {
+			s.Lost, to.Absent = to.Absent, nil
 		}
 		s.Origin = to
 		s.Work = Work{}

@@ -23,6 +23,7 @@ import (
 //	clone      record, not mappable ─► REBASE to all copysets ─► mappable
 //	rollback   record, next access generation ─► all copysets reject the old one ─► snapshot ─► decided ─► REBASE to all ─► ready
 //	flatten    record ─► FILL for each range with inherited data ─► DETACH to all ─► no base
+//	fill       as a clone or a rollback, with the description ─► LOSE to all ─► ready ─► see package fills ─► DETACH to all ─► no origin
 //	import     record, not mappable ─► the caller's writes ─► next access generation, mappable
 //
 // Invariants:
@@ -39,6 +40,8 @@ import (
 //     finishes. A half-done rollback can therefore be detected from the copysets alone, which a metadata restore relies
 //     on.
 //   6. A volume inherits nothing from beyond the size of its snapshot (trim).
+//   7. The description of a volume has the source of a fill, or another volume's snapshot, before any copyset gets the LOSE or
+//     the rollback's REBASE. Restored metadata could not find it otherwise.
 //
 // A rollback keeps the volume's id, so its LUNs, reservations, attachments, snapshots and schedule are unaffected.
 
@@ -53,7 +56,8 @@ const (
 // CloneVolume is a volume that has not been permanently deleted.
 type CloneVolume struct {
 	*Volume
-	Access layout.AccessGeneration
+	Access       layout.AccessGeneration
+	LogicalBlock uint32
 	CloneState
 }
 
@@ -78,6 +82,10 @@ type CloneVolumes interface {
 	// s.Request created the volume, it returns that one.
 	Add(x *metastore.Tx, name string, labels map[string]string, reserve *bool, m *layout.Map, s CloneState) (layout.VolumeID, error)
 	Put(x *metastore.Tx, id layout.VolumeID, c CloneChange)
+	// BeginRollback is Put for the start of a rollback. It raises the access generation, and makes room for a fill.
+	BeginRollback(x *metastore.Tx, id layout.VolumeID, s CloneState) error
+	// Described returns nil once the copysets have the volume's current description. The caller holds neither the turn nor the lock.
+	Described(ctx context.Context, id layout.VolumeID) error
 	// Fenced waits briefly, and reports whether all copysets have acknowledged the access generation. The caller holds
 	// neither the turn nor the lock.
 	Fenced(ctx context.Context, id layout.VolumeID) (bool, error)
@@ -98,7 +106,7 @@ type CloneCopysets interface {
 	Detach(ctx context.Context, c layout.CopysetID, v layout.VolumeID, n uint64) error
 	Fill(ctx context.Context, e layout.Extent) error
 	Write(ctx context.Context, w *ChunkWrite) error
-	// Salvage sends a step of the salvage with the given number.
+	// Salvage sends a step of the salvage with the given number, or with 0 to a copyset that is open.
 	Salvage(ctx context.Context, c layout.CopysetID, salvage uint64, step SalvageStep) error
 }
 
@@ -204,6 +212,8 @@ func (c *Clones) work(ctx context.Context, id layout.VolumeID, j *cloneJob, maps
 		switch {
 		case v.Work.Kind == WorkFlatten:
 			err = c.flatten(ctx, v, maps, &left, func() { c.note(v, j, nil) })
+		case v.Work.Kind == WorkEndFill:
+			err = c.detach(ctx, v)
 		case v.Work.Kind == WorkRollback && !v.Work.Decided:
 			err = c.decide(ctx, v, time.Since(began))
 		default:
@@ -252,11 +262,24 @@ func (c *Clones) get(id layout.VolumeID) *CloneVolume {
 
 // advance changes the record of a volume, unless its operation is no longer the one in v.
 func (c *Clones) advance(ctx context.Context, v *CloneVolume, change func(*metastore.Tx, *CloneChange)) error {
+	return c.advanceAll(ctx, []*CloneVolume{v}, change)
+}
+
+// advanceAll is like advance, and changes either all volumes or none.
+func (c *Clones) advanceAll(ctx context.Context, volumes []*CloneVolume, change func(*metastore.Tx, *CloneChange)) error {
 	return c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
-		if now := c.o.Volumes.Get(v.Map.Volume); now != nil && now.same(&v.CloneState) {
+		var current []*CloneVolume
+		for _, v := range volumes {
+			now := c.o.Volumes.Get(v.Map.Volume)
+			if now == nil || !now.same(&v.CloneState) {
+				return nil
+			}
+			current = append(current, now)
+		}
+		for _, now := range current {
 			next := CloneChange{State: now.CloneState}
 			change(x, &next)
-			c.o.Volumes.Put(x, v.Map.Volume, next)
+			c.o.Volumes.Put(x, now.Map.Volume, next)
 		}
 		return nil
 	})
@@ -279,7 +302,7 @@ func (c *Clones) await(ctx context.Context, id layout.VolumeID, request string) 
 			return apierr.New(apierr.NotFound, "the volume was deleted during the operation")
 		case v.Request == request && v.Failure != "":
 			return apierr.New(apierr.Precondition, "%s", v.Failure)
-		case v.Request != request || v.Work.Kind == "":
+		case v.Request != request || v.Work.Kind == "" || v.Work.Kind == WorkEndFill:
 			return nil
 		}
 		select {

@@ -15,6 +15,8 @@ const (
 	WorkRollback WorkKind = "rollback"
 	WorkFlatten  WorkKind = "flatten"
 	WorkImport   WorkKind = "import"
+	// WorkEndFill turns the blocks that are still unfilled into zeroes.
+	WorkEndFill WorkKind = "end of the fill"
 )
 
 // CloneState is the part of a volume's record that this package changes.
@@ -42,7 +44,7 @@ type Replacement struct {
 	Ranges int    `json:"ranges"`
 }
 
-// Origin is the snapshot from which a volume inherits. The zero Origin means none.
+// Origin is the snapshot from which a volume inherits, or the source from which it is being filled. The zero Origin means none.
 type Origin struct {
 	// Bases are the snapshot and its own bases, nearest first.
 	Bases []layout.Base `json:"bases,omitempty"`
@@ -52,8 +54,11 @@ type Origin struct {
 	DataEnd int64              `json:"data_end,omitempty"`
 	Ranges  int                `json:"ranges,omitempty"`
 	Absent  []layout.CopysetID `json:"absent,omitempty"`
-	// Number is the number of the REBASE.
+	// Number is the number of the REBASE, or of the LOSE of a fill.
 	Number uint64 `json:"number,omitempty"`
+	// Fill takes the place of Bases. It is set from level.Fills on. Name then names the source, and Absent are the copysets
+	// that have lost the volume before they got the LOSE.
+	Fill *Fill `json:"fill,omitempty"`
 }
 
 // Base returns the nearest base.
@@ -92,6 +97,8 @@ type Work struct {
 	// rollback can no longer be aborted.
 	KeepAs  string `json:"keep_as,omitempty"`
 	Decided bool   `json:"decided,omitempty"`
+	// Group has the volumes that are rolled back together, if there are several. It is set from level.Fills on.
+	Group []layout.VolumeID `json:"group,omitempty"`
 	// Kept is the cut of that snapshot, once it is taken.
 	Kept uint64 `json:"kept,omitempty"`
 	// Done is the offset up to which a flatten has filled the volume, in bytes.
@@ -111,17 +118,14 @@ func (s *CloneState) Preparing() bool {
 // Bases returns all versions that the volume needs or is about to need.
 func (s *CloneState) Bases() []layout.Base { return slices.Concat(s.Origin.Bases, s.Work.To.Bases) }
 
-// Awaited returns the snapshots that must be kept until the operation ends: the new base, which some copysets may not
-// know of yet, and the snapshot with the content from before a rollback.
-func (s *CloneState) Awaited() []layout.Base {
-	to := s.Work.To.Base()
-	switch {
-	case !to.Is():
-		return nil
-	case s.Work.Kept == 0:
-		return []layout.Base{to}
+// Awaited returns the snapshots that must be kept until the operation or the fill ends: the new base, which some copysets may
+// not know of yet, the snapshot with the content from before a rollback, and the source of a fill. own is the volume's copy.
+func (s *CloneState) Awaited(own layout.VolumeID) []layout.Base {
+	all := []layout.Base{s.Work.To.Base(), {Volume: own, Version: s.Work.Kept}}
+	for _, f := range s.Fills() {
+		all = append(all, f.Snapshot)
 	}
-	return []layout.Base{to, {Volume: to.Volume, Version: s.Work.Kept}}
+	return slices.DeleteFunc(all, func(b layout.Base) bool { return b.Version == 0 })
 }
 
 // GiveUp aborts a rollback that no copyset has applied.

@@ -49,7 +49,7 @@ func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, f
 				return err
 			}
 			if s.o.Volumes.Awaited(r.Base()) {
-				return apierr.New(apierr.Precondition, "a clone or rollback from %s@%s is in progress: try again in a moment", v.Name, name)
+				return apierr.New(apierr.Precondition, "a clone, rollback or fill from %s@%s is in progress: try again when it has ended (ashlar cluster tasks)", v.Name, name)
 			}
 			if err := s.Holds.checkUnheld(v, r); err != nil && !force {
 				return err

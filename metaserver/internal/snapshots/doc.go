@@ -6,6 +6,7 @@
 //	hold.go                      protect a snapshot while it is exported
 //	replicas.go                  read and compare versions on chunkservers; space.go and inspect.go also query them
 //	clone_jobs.go                run clone.go, rollback.go, flatten.go and import.go; it lists their steps and invariants
+//	fill.go                      begin and end a fill; package fills has the part in between
 //	copies.go                    follow a volume that moves to other copysets
 //	salvage.go, lost.go          make a salvaged copyset match the metadata, and follow its lost blocks
 //

@@ -275,7 +275,7 @@ func (c *Clones) filled(ctx context.Context, v *CloneVolume, offset int64, left 
 	})
 }
 
-// detach removes the base in all copysets, and then finishes the flatten.
+// detach removes the base in all copysets, and then finishes the flatten or the fill.
 func (c *Clones) detach(ctx context.Context, v *CloneVolume) error {
 	err := askCopysets(ctx, v.Map.Copysets(), stepMax, func(ctx context.Context, id layout.CopysetID) error {
 		return c.o.Copysets.Detach(ctx, id, v.Map.CopyID(), v.Origin.Number)
@@ -284,7 +284,7 @@ func (c *Clones) detach(ctx context.Context, v *CloneVolume) error {
 		return err
 	}
 	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) {
-		x.Quiet = true
+		x.Quiet = !v.Filling()
 		next.State.Origin = Origin{}
 		next.State.Work = Work{}
 	})

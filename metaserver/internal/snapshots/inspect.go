@@ -14,12 +14,12 @@ import (
 
 // CopysetState is the state of a volume in one copyset. chunkv1.VolumeInCopyset explains the fields.
 type CopysetState struct {
-	Access        layout.AccessGeneration
-	Last, Rebased uint64
-	Base          layout.Base
-	Lost          bool
-	Versions      map[uint64]VersionState
-	Successor     layout.VolumeID
+	Access         layout.AccessGeneration
+	Last, Rebased  uint64
+	Base           layout.Base
+	Lost, Unfilled bool
+	Versions       map[uint64]VersionState
+	Successor      layout.VolumeID
 	// Described is the fence of Description.
 	Description []byte
 	Described   layout.Fence
@@ -139,7 +139,7 @@ func stateOf(m *chunkv1.VolumeInCopyset) CopysetState {
 	s := CopysetState{
 		Access: layout.AccessGeneration(m.GetAccessGeneration()), Last: m.GetLast(), Rebased: m.GetRebased(),
 		Base: layout.Base{Volume: layout.VolumeID(m.GetBaseVolume()), Version: m.GetBaseVersion()}, Lost: m.GetLost(),
-		Successor: layout.VolumeID(m.GetSuccessor()), Description: m.GetDescription(),
+		Unfilled: m.GetUnfilled(), Successor: layout.VolumeID(m.GetSuccessor()), Description: m.GetDescription(),
 		Described: layout.Fence{Epoch: layout.Epoch(m.GetDescriptionEpoch()), Generation: layout.Generation(m.GetDescriptionGeneration())},
 	}
 	if s.Rebased == firstNumber { // the lost base of a volume that never had a REBASE

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -19,45 +21,85 @@ const undecidedMax = 20 * time.Second
 // This is hidden state: see metaserver/DESIGN.md.
 const rollbackCall = "rollback "
 
-// RollbackRequest asks to roll Volume back to its Snapshot. KeepAs may be empty. Call identifies the call.
+// RollbackRequest asks to roll some volumes back together. KeepAs may be empty. Call identifies the call.
 type RollbackRequest struct {
-	Volume, Snapshot, KeepAs, Call string
-	// Unused returns an error if hosts are using the volume.
-	Unused func(context.Context, layout.VolumeID) error
+	Volumes      []RollbackVolume
+	KeepAs, Call string
+	// Unused returns an error if hosts are using one of the volumes.
+	Unused func(ctx context.Context, ids []layout.VolumeID, names []string) error
+	// CheckForeign returns an error if a volume cannot get the content of another one or of a backup now. It is called with the
+	// turn or the lock held.
+	CheckForeign func(to *Origin) error
 }
 
-func (c *Clones) planned(q *RollbackRequest) (*CloneVolume, Work, error) {
+// plannedRollback is a volume with the Work that rolls it back.
+type plannedRollback struct {
+	*CloneVolume
+	work Work
+}
+
+func (c *Clones) planned(q *RollbackRequest) ([]plannedRollback, error) {
 	c.o.Writer.RLock()
 	defer c.o.Writer.RUnlock()
 	return c.plan(q)
 }
 
-// plan checks that a rollback may start, and returns its Work. The caller holds the turn or the lock.
-func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
-	v, o, err := c.origin(q.Volume, q.Snapshot, WorkRollback)
-	if err != nil {
-		return nil, Work{}, err
+// plan checks that a rollback may start. The caller holds the turn or the lock.
+func (c *Clones) plan(q *RollbackRequest) ([]plannedRollback, error) {
+	if err := checkGroup(len(q.Volumes)); err != nil {
+		return nil, err
 	}
+	var all []plannedRollback
+	var ids []layout.VolumeID
+	var names []string
 	now := c.o.Now()
-	w := Work{Kind: WorkRollback, StartedUnixMs: now.UnixMilli(), To: o, KeepAs: q.KeepAs}
-	if v.Work.Kind == WorkFlatten {
-		w.Flattening = true
-		w.Done = v.Work.Done
+	for i := range q.Volumes {
+		v, to, err := c.rollbackOrigin(&q.Volumes[i])
+		if err == nil && to.Foreign(v.Map) {
+			err = q.CheckForeign(&to)
+		}
+		if err == nil {
+			err = c.admitRollback(v)
+		}
+		if err != nil {
+			return nil, err
+		}
+		w := Work{Kind: WorkRollback, StartedUnixMs: now.UnixMilli(), To: to}
+		if v.Work.Kind == WorkFlatten {
+			w.Flattening = true
+			w.Done = v.Work.Done
+		}
+		all = append(all, plannedRollback{v, w})
+		ids = append(ids, v.Map.Volume)
+		names = append(names, v.Name)
 	}
-	if w.KeepAs == "" {
-		w.KeepAs = c.o.Snapshots.freeName("before-rollback-"+now.UTC().Format("20060102-150405"), v.Map.Volume)
+
+	keepAs := cmp.Or(q.KeepAs, c.o.Snapshots.freeName("before-rollback-"+now.UTC().Format("20060102-150405"), ids...))
+	if _, err := c.o.Snapshots.creator.admit(&CreateRequest{Volumes: names, Name: keepAs, Rollback: true}); err != nil {
+		return nil, keeps(err)
 	}
+	for i := range all {
+		all[i].work.KeepAs = keepAs
+		if len(all) > 1 {
+			all[i].work.Group = ids
+		}
+	}
+	return all, nil
+}
+
+// admitRollback returns an error if the state of a volume forbids its rollback.
+func (c *Clones) admitRollback(v *CloneVolume) error {
 	if err := c.o.Volumes.Admit(v.Map.Volume, OpRollback); err != nil {
-		return nil, w, err
+		return err
 	}
-	if len(v.Origin.Bases) >= undoDepthMax {
-		return nil, w, apierr.New(apierr.Exhausted, "volume %q inherits through %d snapshots, so this rollback could not be undone: "+
+	switch {
+	case v.Work.Kind == WorkEndFill:
+		return apierr.New(apierr.Precondition, "the fill of volume %q is just ending: try again in a moment", v.Name)
+	case len(v.Origin.Bases) >= undoDepthMax:
+		return apierr.New(apierr.Exhausted, "volume %q inherits through %d snapshots, so this rollback could not be undone: "+
 			"flatten the volume first (ashlar volume flatten %[1]s --wait)", v.Name, len(v.Origin.Bases))
 	}
-	if _, err := c.o.Snapshots.creator.admit(&CreateRequest{Volumes: []string{v.Name}, Name: w.KeepAs, Rollback: true}); err != nil {
-		return nil, w, keeps(err)
-	}
-	return v, w, nil
+	return nil
 }
 
 // keeps wraps the rejection of a snapshot to explain why it prevents a rollback.
@@ -68,55 +110,97 @@ func keeps(err error) error {
 	return err
 }
 
-// Rollback takes a snapshot of a volume, and then reverts the volume to the content and size of an earlier snapshot. It
-// stops a flatten in progress. If ctx is done first, the rollback continues, and a retry of the call waits for it.
-func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (layout.VolumeID, error) {
-	if id := c.begun(q.Volume, q.Call); id != 0 {
-		return id, c.await(ctx, id, q.Call)
+// Rollback takes one snapshot of some volumes, and then gives each the content and size of its source. It stops a flatten or a
+// fill in progress. If ctx is done first, the rollback continues, and a retry of the call waits for it.
+func (c *Clones) Rollback(ctx context.Context, q *RollbackRequest) (ids []layout.VolumeID, err error) {
+	var names []string
+	for i := range q.Volumes {
+		names = append(names, q.Volumes[i].Name)
 	}
-	v, w, err := c.planned(q)
+	if ids := c.Begun(names, q.Call); ids != nil {
+		return ids, c.Await(ctx, ids, q.Call)
+	}
+	checked, err := c.planned(q)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	id := v.Map.Volume
-	if err := q.Unused(ctx, id); err != nil {
-		return 0, err
+	for _, v := range checked {
+		ids = append(ids, v.Map.Volume)
 	}
-	if err := c.reach(ctx, v.Map, &w.To); err != nil {
-		return 0, err
+	if err := q.Unused(ctx, ids, names); err != nil {
+		return nil, err
+	}
+	for _, v := range checked {
+		if err := c.reach(ctx, v.Map, &v.work.To); err != nil {
+			return nil, err
+		}
 	}
 	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
-		v, w, err := c.plan(q)
-		switch {
-		case err != nil:
-			return err
-		case v.Map.Volume != id:
-			return apierr.New(apierr.Precondition, "the name %q now belongs to another volume: nothing was changed", q.Volume)
+		all, err := c.plan(q)
+		for i, v := range all {
+			if v.Map.Volume != ids[i] {
+				return apierr.New(apierr.Precondition, "the name %q now belongs to another volume: nothing was changed", names[i])
+			}
+			v.Work = v.work
+			v.Work.To.Number = c.o.Snapshots.Number(x)
+			v.Request = q.Call
+			v.Failure = ""
+			if err := c.o.Volumes.BeginRollback(x, ids[i], v.CloneState); err != nil {
+				return err
+			}
 		}
-		w.To.Number = c.o.Snapshots.Number(x)
-		v.Work = w
-		v.Request = q.Call
-		v.Failure = ""
-		c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState, Fence: true})
-		return nil
+		return err
 	})
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	return id, c.await(ctx, id, q.Call)
+	return ids, c.Await(ctx, ids, q.Call)
+}
+
+// undecided returns the volumes of a rollback that have yet to be decided, and whether these are all of them.
+func (c *Clones) undecided(v *CloneVolume) (group []*CloneVolume, whole bool) {
+	if len(v.Work.Group) == 0 {
+		return []*CloneVolume{v}, true
+	}
+	c.o.Writer.RLock()
+	defer c.o.Writer.RUnlock()
+	for _, id := range v.Work.Group {
+		o := c.o.Volumes.Get(id)
+		if o != nil && !o.Reconciling && !o.Work.Decided && o.Work.KeepAs == v.Work.KeepAs && slices.Equal(o.Work.Group, v.Work.Group) {
+			group = append(group, o)
+		}
+	}
+	return group, len(group) == len(v.Work.Group)
 }
 
 // decide takes the snapshot of a rollback once no host can write. If that fails, it aborts the rollback and returns the
-// volume to its hosts.
+// volumes to their hosts. The first volume of a group decides for all, in one transaction.
 func (c *Clones) decide(ctx context.Context, v *CloneVolume, age time.Duration) error {
-	fenced, err := c.o.Volumes.Fenced(ctx, v.Map.Volume)
+	group, whole := c.undecided(v)
+	if len(group) == 0 || group[0].Map.Volume != v.Map.Volume {
+		return wait.Sleep(ctx, retryPause)
+	}
+	fenced := true
+	var names []string
+	for _, member := range group {
+		ok, err := c.o.Volumes.Fenced(ctx, member.Map.Volume)
+		if err != nil {
+			return err
+		}
+		names = append(names, member.Name)
+		if fenced = ok; !fenced {
+			break
+		}
+	}
+
 	var taken []VolumeSnapshots
+	var err error
 	switch {
-	case err != nil:
-		return err
+	case !whole:
+		err = errors.New("another volume of the group was deleted, or its metadata was restored")
 	case fenced:
 		call := fmt.Sprint(rollbackCall, v.Work.To.Number)
-		taken, err = c.o.Snapshots.Create(ctx, &CreateRequest{Volumes: []string{v.Name}, Name: v.Work.KeepAs, Call: call, Rollback: true})
+		taken, err = c.o.Snapshots.Create(ctx, &CreateRequest{Volumes: names, Name: v.Work.KeepAs, Call: call, Rollback: true})
 	default:
 		err = errors.New("a copyset is not responding, see ashlar cluster status")
 		if age < undecidedMax {
@@ -126,7 +210,7 @@ func (c *Clones) decide(ctx context.Context, v *CloneVolume, age time.Duration) 
 	if metastore.Final(err) || ctx.Err() != nil {
 		return cmp.Or(err, ctx.Err())
 	}
-	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) {
+	return c.advanceAll(ctx, group, func(x *metastore.Tx, next *CloneChange) {
 		if err != nil {
 			next.State.GiveUp(err.Error())
 			return

@@ -22,6 +22,8 @@ import (
 //	a clone or a rollback         the REBASE, or a lost base if the snapshot is gone or the volume was flattened since
 //	the end of an import          a lost base
 //	part of a flatten             the flatten again, from the start
+//	the start of a fill           its LOSE, or a lost base if the fill has ended
+//	part of a fill                the fill again, from the start. After its end, the unfilled blocks count as lost
 //	the deletion of a snapshot    DROP
 //
 // Invariants:
@@ -76,7 +78,8 @@ type salvagedVolume struct {
 // caller holds neither the turn nor the lock.
 func (c *Clones) Salvaged(ctx context.Context, replicas Inspector, q Salvage) error {
 	s := &salvager{q, c}
-	// A clone has a higher id than its source. All versions that are deleted stay until the clones have their bases.
+	// A clone has a higher id than its source. A volume that was rolled back to a later one's snapshot may come first, and is lost
+	// where that snapshot is missing. All versions that are deleted stay until the clones have their bases.
 	for _, pass := range []func(context.Context, *salvagedVolume, Inventory) error{s.replay, s.drop, s.record} {
 		inv, err := replicas.InspectClosed(ctx, q.Copyset)
 		if err != nil {
@@ -163,6 +166,9 @@ func inRanges(m *layout.Map, n int, c layout.CopysetID) bool {
 
 // replace repeats the REBASE with the given number. If its base is no longer known or stored, the content is lost.
 func (s *salvager) replace(ctx context.Context, v *CloneVolume, number uint64) error {
+	if o := &v.Origin; o.Number == number && o.Fill != nil {
+		return s.send(ctx, SalvageStep{Volume: v.Map.CopyID(), Number: number, Base: layout.UnfilledBase(o.FillMap(v.Map))})
+	}
 	if o := &v.Origin; o.Number == number && o.Base().Is() {
 		step := SalvageStep{Volume: v.Map.CopyID(), Number: number}
 		if inRanges(v.Map, o.Ranges, s.Copyset) {
@@ -235,9 +241,10 @@ func (s *salvager) record(ctx context.Context, was *salvagedVolume, inv Inventor
 			return nil
 		case in.Last < s.replaced(v):
 			return errors.New("its clone or rollback has just finished")
-		case in.Lost:
+		case in.Lost, v.Unsupplied(in):
 			v.Lost = union(v.Lost, s.Copyset)
 		}
+		v.RestartFill()
 		if w := &v.Work; w.Kind == WorkImport && v.Inbound.Kind == "" {
 			v.Failure = fmt.Sprintf("copyset %d was salvaged during the import, and may have lost some of it", s.Copyset)
 		} else {
@@ -270,7 +277,7 @@ func (s *salvager) inherit(v *CloneVolume, inv Inventory) {
 		}
 		o.Absent = without(o.Absent, s.Copyset)
 		w.Done = 0
-	case !o.Base().Is() && !v.Reconciling && w.Kind != WorkClone: // the flatten has finished everywhere else
+	case !o.Base().Is() && !v.Filling() && !v.Reconciling && w.Kind != WorkClone: // the flatten has finished everywhere else
 		*o = Origin{
 			Bases: slices.Concat([]layout.Base{in.Base}, inv.Bases(in.Base)), Name: cmp.Or(s.c.o.Snapshots.NameOf(in.Base), fmt.Sprint("snapshot number ", in.Base.Version)),
 			Size: max(v.Map.Size, v.DataEnd), Ranges: len(v.Map.Ranges), Absent: others, Number: in.Rebased,

@@ -109,7 +109,7 @@ type Volume struct {
 	Rests bool
 	// Bases are as in Record.
 	Bases []layout.Base
-	// MayHaveLost is CloneState.Lost.
+	// MayHaveLost are the copysets in which a snapshot that is taken now may have lost blocks.
 	MayHaveLost []layout.CopysetID
 	// DataEnd is the end of the volume's data if a metadata restore left data beyond its size, and 0 otherwise.
 	DataEnd int64
@@ -134,7 +134,7 @@ type Volumes interface {
 	Trashed() []layout.VolumeID
 	// Admit returns an error if the state of an existing volume forbids an operation.
 	Admit(id layout.VolumeID, op Operation) error
-	// Awaited reports whether a clone or rollback from a snapshot is in progress.
+	// Awaited reports whether a clone, rollback or fill from a snapshot is in progress.
 	Awaited(b layout.Base) bool
 }
 
