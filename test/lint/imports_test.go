@@ -127,9 +127,10 @@ var table = []rule{
 		ban: []string{"net"}, why: "portal owns the sockets",
 	},
 	{
-		from: "gateway/internal/...", except: []string{"gateway/internal/volumes"}, ban: []string{module + "/storage/volume"},
+		from: "gateway/internal/...", except: []string{"gateway/internal/volumes", "gateway/internal/fetch"}, ban: []string{module + "/storage/volume"},
 		why: "only package volumes joins SCSI to storage/volume",
 	},
+	{from: "gateway/internal/fetch", ban: []string{module + "/gateway"}, why: "fetch serves storage/volume, and knows no SCSI"},
 	{from: "gateway/...", inside: append([]string{"gateway/..."}, belowDaemons...), why: "daemons meet through api/"},
 
 	{from: "chunkserver/internal/copyset", ban: noIO, why: "copyset is pure"},
