@@ -47,6 +47,8 @@ var auditActions = map[string]string{
 	"RemoveChannel": "Remove notification channel", "TestChannel": "Test notification channel",
 	"CreateBackup": "Back up volumes", "OpenTransfer": "Start export or import", "ShowHostSecrets": "Read CHAP secrets",
 	"ClearVolumeReservation": "Clear reservation", "Scrub": "Start scrub",
+	"ScanLuns": "Scan another SAN", "CreateFromLuns": "Move in from another SAN", "ReleaseLuns": "Release LUNs of another SAN",
+	"RestoreLive": "Restore backup live", "RollbackVolumes": "Roll back volumes",
 }
 
 var wordStart = regexp.MustCompile(`([a-z])([A-Z])`)
@@ -115,7 +117,8 @@ var sizeField = regexp.MustCompile(`(^|_)(size|bytes|offset|length|stripe_unit)$
 
 // field gives a field of a request a common name, and its value a unit.
 func (known auditVolumes) field(call, name, value string) auditField {
-	ofVolume := strings.HasSuffix(call, "Volume") && call != "CloneVolume" || call == "BeginImport" || call == "ClearVolumeReservation"
+	ofVolume := strings.HasSuffix(call, "Volume") && call != "CloneVolume" ||
+		slices.Contains([]string{"BeginImport", "ClearVolumeReservation", "CreateFromLuns", "ChangeFill"}, call)
 	n, err := strconv.ParseUint(value, 10, 63)
 	number := err == nil
 	var unixMs int64
@@ -125,9 +128,10 @@ func (known auditVolumes) field(call, name, value string) auditField {
 		value = known[value]
 	case number && (name == "deleted" || name == "volume" && call == "UndeleteVolume"): // the metaserver adds volume_name
 		name = "volume_id"
-	case name == "volumes", name == "volume_name", name == "volume_names", name == "deleted", name == "name" && ofVolume:
+	case name == "volumes", name == "volume_name", name == "volume_names", name == "deleted", name == "name" && ofVolume,
+		name == "volumes_name", name == "restore_names", name == "clones_volume":
 		name = "volume"
-	case name == "name" && call == "CloneVolume":
+	case name == "name" && call == "CloneVolume", name == "clones_name":
 		name = "clone"
 	case name == "iqn":
 		name = "target"

@@ -171,8 +171,15 @@ func restoreBackup(ctx context.Context, v *visit) (string, error) {
 	if len(q.GetNames()) == 0 || slices.Contains(q.GetNames(), "") {
 		return "", errors.New("enter a name for each new volume")
 	}
+	if v.r.PostForm.Get("live") != "" {
+		if q.GetZeroLost() {
+			return "", errors.New("a live restore does not write zeroes by itself: choose that on the page of its fill, if it finds damage")
+		}
+		r, err := v.admin.RestoreLive(ctx, &metav1.RestoreLiveRequest{Restore: q})
+		return v.started(r, "restored-live"), err
+	}
 	j, err := v.admin.RestoreBackup(ctx, q)
-	if v.warnOfSettings(j) {
+	if v.warnOfSettings(j.GetSettings()) {
 		return "", err
 	}
 	return "/backups?done=restore", err

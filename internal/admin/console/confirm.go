@@ -16,7 +16,7 @@ import (
 // "loss". The user confirms each by typing the volume name.
 var destructiveActions = actions{
 	"delete": deleteVolume, "purge": purge, "rollback": rollback, "delete-snapshot": deleteSnapshot, "unbind": unbind, "unmap": unmap,
-	"clear-reservation": clearReservation,
+	"clear-reservation": clearReservation, "restore": restoreInPlace, "refresh": rollbackToOther, "zero-lost": zeroUnreadable, "give-up": giveUpFill,
 }
 
 // affectedVolume returns the volume that a destructive action applies to. A deleted volume is identified by its id,

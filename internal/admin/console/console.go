@@ -277,6 +277,8 @@ var allPages = map[string]page{
 		"schedule": setSchedule, "unschedule": stopSchedule, "backup": backUp, "label": setLabel, "unlabel": removeLabel,
 	}},
 	"/move":     {name: "move", show: movePage, actions: actions{"move": startMove, "cancel": cancelMove}},
+	"/fill":     {name: "fill", show: fillPage, actions: actions{"access": changeFillAccess, "resume": resumeFill}},
+	"/move-in":  {name: "move-in", show: moveInPage, actions: actions{"scan": scanSAN, "create": createFromSAN, "release": releaseSAN}},
 	"/bind":     {name: "bind", show: bindPage, actions: actions{"bind": bind}},
 	"/export":   {name: "bind", show: bindPage, actions: actions{"bind": bind}}, // its released address
 	"/targets":  {name: "targets", show: targetsPage, actions: actions{"create": createTarget}},

@@ -19,8 +19,8 @@
 //  6. A request body is read only after its caller is authenticated. The exception is the sign-in form, which is small.
 //  7. Templates and actions write addresses from the root (href="/volumes"). They are made relative in the response.
 //  8. A page works with a metaserver of the previous release, and says what that one does not have.
-//  9. The secrets of a notification channel never appear in a page or a URL. Nor do those of a backup repository,
-//     except for a new key in the form that creates the repository. Generated CHAP secrets appear only in a script.
+//  9. The secrets of a notification channel never appear in a page or a URL. Nor do those of a backup repository or another
+//     SAN, except for a new key in the form that creates the repository. Generated CHAP secrets appear only in a script.
 //  10. The history holds the statistics of all volumes. A visitor with a prefix gets only the series of a volume that
 //     the metaserver has shown them.
 //
@@ -47,6 +47,7 @@
 //	report.go                         the download of the archive for support
 //	remedy.go                         buttons for the actions of incidents and notes
 //	volumes.go volume*.go             all volumes and the trash; one volume, its actions and their forms
+//	fill.go move_in.go                fills, their repairs and those in place; the LUNs of another SAN
 //	selection.go                      a snapshot or the deletion of several volumes
 //	schedule_*.go                     a schedule in words and in a form
 //	bind.go targets.go                binding a volume to a host; the other targets, which are host groups

@@ -36,6 +36,7 @@ var commandButtons = map[string]struct {
 	"volume resize":          {nil, volumeButton},
 	"volume delete":          {nil, volumeButton},
 	"volume move":            {(*visit).Changes, moveButton},
+	"volume fill":            {nil, fillButton},
 	"backup create":          {nil, volumeButton},
 	"machine ok-to-stop":     {nil, machineButton},
 	"machine maintenance":    {nil, machineButton},

@@ -29,7 +29,9 @@ var sections = []section{
 		{"Overview", "/", []string{"overview"}, nil},
 	}},
 	{"Volumes", "M5 6c0-4 14-4 14 0s-14 4-14 0v12c0 4 14 4 14 0V6M5 12c0 4 14 4 14 0", []tab{
-		{"Volumes", "/volumes", []string{"volumes", "volume", "volume-form", "move", "bind", "connect", "confirm", "snapshot-volumes", "delete-volumes"}, everyone},
+		{"Volumes", "/volumes", []string{
+			"volumes", "volume", "volume-form", "move", "bind", "connect", "confirm", "snapshot-volumes", "delete-volumes", "fill", "fill-started", "move-in",
+		}, everyone},
 		{"Space", "/space", []string{"space"}, nil},
 		{"Trash", "/trash", []string{"trash"}, everyone},
 	}},

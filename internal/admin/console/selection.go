@@ -60,7 +60,7 @@ func changeObstacle(m *metav1.Volume) string {
 	switch {
 	case m == nil || m.GetState() == metav1.VolumeState_VOLUME_STATE_DELETING:
 		return "It does not exist any more."
-	case filling(m):
+	case inbound(m):
 		return "It is a standby volume, or is being restored."
 	case m.GetState() == metav1.VolumeState_VOLUME_STATE_PREPARING: // it can have no snapshot, and would bypass the trash
 		return "It is still being imported or cloned."

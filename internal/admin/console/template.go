@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"html/template"
@@ -14,6 +15,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/diskid"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 )
 
@@ -66,7 +68,13 @@ var templateFuncs = template.FuncMap{
 	"backupTrouble": backupTrouble,
 	"okToStop":      adminapi.OkToStopText,
 	"gapText":       gapText,
-	"filling":       filling,
+	"inbound":       inbound,
+	"fillState":     adminapi.FillState,
+	"fillSource":    adminapi.FillSource,
+	"fillPercent":   adminapi.FillPercent,
+	"fillProgress":  adminapi.FillProgress,
+	"diskNames":     diskid.Of,
+	"serial":        serial,
 	"startAgain":    func() []piece { return (&visit{}).OwnProse(adminapi.StartAgain) },
 }
 
@@ -133,6 +141,11 @@ func allocated(v *metav1.Volume) string {
 	return sizeText(v.GetAllocated())
 }
 
+// serial returns the serial number that hosts see.
+func serial(v *metav1.Volume) string {
+	return cmp.Or(strings.Trim(strings.ToValidUTF8(string(v.GetIdentity().GetSerial()), "?"), " \x00"), v.GetSerial())
+}
+
 // sizeText is format.Size with a non-breaking space before the unit.
 func sizeText(n uint64) string {
 	s := format.Size(n)
@@ -162,6 +175,8 @@ func volumeState(v *metav1.Volume) badge {
 		return badge{"needs a resize", "critical"}
 	case v.GetReconciling():
 		return badge{"reconciling", "warning"}
+	case v.GetFill() != nil:
+		return fillBadge(v.GetFill())
 	case v.GetWork().GetKind() == "standby":
 		return badge{"standby", "idle"}
 	case v.GetWork().GetKind() == "restore":

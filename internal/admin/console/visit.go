@@ -66,6 +66,8 @@ type visit struct {
 	diskList *metav1.ListDisksReply
 	// addition is the last reply to the action that adds a disk, or nil.
 	addition *metav1.AddDiskReply
+	// scan is the reply to the action that scans another SAN, or nil.
+	scan *metav1.ScanLunsReply
 	// leftOver says for each volume why the action that deletes several has not deleted it. It is nil for other actions.
 	leftOver map[string]string
 
@@ -81,6 +83,8 @@ type visit struct {
 	Token string
 	// Warnings come from an action that has succeeded.
 	Warnings []string
+	// Started is the page that follows the warnings of an action that has started fills.
+	Started string
 }
 
 // Field returns a form or query value. Templates use it to refill a rejected form.
@@ -155,6 +159,8 @@ var successMessages = map[string]string{
 	"orphans-deleted": "Backups deleted.",
 	"restore":         "Restore started. Hosts can use the new volumes once the job is done.",
 	"standby-created": "Standby created.", "standby-deleted": "Standby deleted.", "standby-tested": "Test clones created. Delete them after the test.",
+	"restored-live": "Restore started. Hosts can use the data now.", "restored-in-place": "Volume restored. Its previous content was saved as a new snapshot.",
+	"moved-in": "The copy has started. Hosts can use the data once it is mapped.", "released": "Reservation released.", "fill-changed": "Fill changed.",
 	"promoted": "Standby promoted. Bind the volumes that are not mapped, and schedule their backups.",
 }
 

@@ -15,14 +15,14 @@ type volumeAction struct {
 	Form string
 }
 
-// filling reports whether a volume gets its content from backups, so that it cannot be used or changed.
-func filling(m *metav1.Volume) bool {
+// inbound reports whether a volume gets its content from backups, so that it cannot be used or changed.
+func inbound(m *metav1.Volume) bool {
 	return m.GetWork().GetKind() == "restore" || m.GetWork().GetKind() == "standby"
 }
 
 // volumeActions returns what the visitor can do with a volume, the main action first.
 func (v *visit) volumeActions(m *metav1.Volume) []volumeAction {
-	if !v.Changes() || filling(m) {
+	if !v.Changes() || inbound(m) {
 		return nil
 	}
 	form := func(label, name string) volumeAction {
@@ -36,12 +36,21 @@ func (v *visit) volumeActions(m *metav1.Volume) []volumeAction {
 		out = append(out, form("Schedule", "schedule"), form("Back up", "backup"))
 	}
 	out = append(out, form("Space", "reserve"), form("Limits", "limit"), form("Labels", "label"), form("Rename", "rename"))
-	idle := m.GetWork() == nil && !adminapi.Moving(m.GetMove())
+	if m.GetIdentity() != nil { // a binding needs the volume's own NAA
+		out = out[1:]
+	}
+	if m.GetFill() != nil {
+		out = slices.DeleteFunc(out, func(a volumeAction) bool { return a.Form == "snapshot" || a.Form == "backup" })
+	}
+	idle := m.GetWork() == nil && m.GetFill() == nil && !adminapi.Moving(m.GetMove())
 	if idle && !v.Limited() {
 		out = append(out, volumeAction{Label: "Move", URL: address("/move", "name", m.GetName())})
 	}
 	if idle && m.GetBase() != nil {
 		out = append(out, form("Flatten", "flatten"))
+	}
+	if !adminapi.Moving(m.GetMove()) {
+		out = append(out, form("Refresh", "refresh"))
 	}
 	if len(m.GetMappedTo()) > 0 {
 		return append(out, form("Delete", "delete")) // it says what to do first
