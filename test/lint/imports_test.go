@@ -227,6 +227,7 @@ var apiImporters = []string{
 	"gateway/internal/fetch",
 	"gateway/internal/volumes",
 	"storage/volume",
+	"internal/backup/fill",
 	"internal/backup/volumeio/...",
 	"internal/backup/san",
 	"storage/chunkclient",

@@ -152,7 +152,7 @@ type fill struct {
 	silence silence
 
 	// ctx ends with the fill. tasks are the goroutines that use the source.
-	ctx    context.Context //nolint:containedctx // fetches outlive the calls that start them
+	ctx    context.Context
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
 }

@@ -2,6 +2,7 @@ package fill
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,7 +20,7 @@ func (s snapshot) Size() int64 { return s.w.size }
 
 func (s snapshot) Read(ctx context.Context, offset int64, data []byte, _ []uint32) error {
 	err := s.w.Read(ctx, offset, data, Background)
-	if err == ErrUnreadable { //nolint:errorlint // the world does not wrap it
+	if errors.Is(err, ErrUnreadable) {
 		return volumeio.ErrLost
 	}
 	return err
