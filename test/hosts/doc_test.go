@@ -11,6 +11,7 @@
 //	vm_debian13_test.go   the tests that depend on the guest's software, again with Debian 13
 //	handover_*_test.go    gateway handovers under libiscsi, QEMU and Linux, and the session state that they carry
 //	volume_move_test.go   moves of volumes under QEMU, Linux, COMPARE AND WRITE and a host that outruns them
+//	fill_test.go          volumes that are filled from LUNs of tgt; vm_cutover_test.go has the cut-over of a Linux host
 //	reset_test.go         LOGICAL UNIT RESET across two gateways
 //	paths_test.go         ALUA states of two gateways
 //	checks_test.go        valid and malformed protocol exchanges (internal/testsupport/rig/initiator/checks and hostile)
