@@ -271,7 +271,7 @@ var seeds = [bugs]uint64{
 	WriteUnrecorded: 1, EqualChecksumKept: 5, KeptFreed: 1, KeptNotDurable: 23, MergeNotRepeated: 6, HaveTooNew: 7,
 	StagingTakenAsCurrent: 5, StagingNotSynced: 9, VersionsNotRelocated: 1, FreedBeforeDurable: 28, OverwrittenExchanged: 1,
 	ChecksumProves: 4, ReadUnpinned: 1, LeaseInPause: 4, TermUnchecked: 3,
-	SupplyOverwrites: 1, SupplyUnnumbered: 1, LostSupplied: 1, SupplyForgetsExchange: 1, UnfilledForgotten: 1,
+	SupplyOverwrites: 1, SupplyUnnumbered: 6, LostSupplied: 1, SupplyForgetsExchange: 1, UnfilledForgotten: 1,
 	ListedUnconfirmed: 4, OneVoterAsked: 21, RevisionUnreported: 14, UnsettledListed: 143, OldReportBelieved: 3, ThirdVoterWhileListed: 28,
 	ThirdVoterUnreported: 132, ListedVoterRemoved: 1, LateOrderObeyed: 10, CampaignAtOnce: 4, RestoredListKept: 1, TakeoverUnfenced: 3,
 	WitnessReverted: 8, RecordNotResumed: 19, StaleCopyServes: 5,

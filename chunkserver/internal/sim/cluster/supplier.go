@@ -114,7 +114,8 @@ func (f *Supplier) begin() *Copyset {
 		cl.values++
 		s.source.blocks[i] = cl.values
 		s.History = append(s.History, &Operation{
-			Kind: copyset.OpWrite, First: i * BlockSectors, N: BlockSectors, Value: cl.values, Ret: 1, Out: copyset.Outcome{Code: copyset.OK},
+			Kind: copyset.OpWrite, First: i * BlockSectors, N: BlockSectors, Value: cl.values, Out: copyset.Outcome{Code: copyset.OK},
+			Call: 2 * uint64(i), Ret: 2*uint64(i) + 1, // one after the other, or the check would try all their orders
 		})
 	}
 	f.must(&s, copyset.Command{Op: copyset.OpLose, Seq: layout.Seq(f.number), Payload: cut.Base(layout.UnfilledBase(mapUpTo(s.Chunk)))})
