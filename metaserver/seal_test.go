@@ -35,6 +35,7 @@ var sealCalls = map[string][]string{
 	"internal/auth/password.go":            {"password"},
 	"internal/auth/rotation.go":            {"trust"},
 	"internal/catalog/grant.go":            {"grant"},
+	"internal/fills/source.go":             {"volume"},
 	"internal/jobs/repositories_change.go": {"repository"},
 	"internal/notify/settings.go":          {"channel"},
 	"internal/sealkey/open.go":             {sealkey.Table},
@@ -57,6 +58,24 @@ func (r *sealRig) addSecrets() {
 	must(r.Admin.AddRepository(ctx, &metav1.AddRepositoryRequest{Name: "own", Access: access}))(t)
 	must(r.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: chosenTarget}))(t)
 	r.allowChosen(0, "secret-of-host")
+	r.addFill("filled")
+}
+
+// addFill adds a volume with a login for the LUN from which it is filled. The cluster's own gateway is that SAN, until the portal
+// is changed to one that keeps the fill from ending.
+func (r *sealRig) addFill(name string) {
+	t := r.t
+	t.Helper()
+	ctx := t.Context()
+	target := "iqn.2026-01.example:" + name
+	r.CreateVolume(name+"-source", 1<<20)
+	must(r.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: target}))(t)
+	must(r.Admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: target, Volume: name + "-source"}))(t)
+	must(r.Admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: target, Initiator: &metav1.Initiator{Name: "*"}}))(t)
+	url := "iscsi://" + r.Gateways[0].Address + "/" + target + "/0"
+	must(r.Admin.CreateFromLuns(ctx, &metav1.CreateFromLunsRequest{Name: name, Url: url, NoReservation: true}))(t)
+	login := &metav1.SanLogin{User: "u", Secret: "secret-of-san"}
+	must(r.Admin.ChangeFill(ctx, &metav1.ChangeFillRequest{Name: name, Portal: r.Machines[0].IP + ":9", Login: login}))(t)
 }
 
 const chosenTarget = "iqn.2026-01.example:chosen"
@@ -97,7 +116,7 @@ func TestEverySealedFieldIsResealed(t *testing.T) {
 			if have := r.tablesSealedWith(key.Seal); !slices.Equal(have, want) || len(key.Earlier) != round {
 				t.Errorf("round %d: %d earlier keys; the new key seals %v, want %v", round, len(key.Earlier), have, want)
 			}
-			if have := r.kindsToChange(); have != "password repository-key channel binding chap" {
+			if have := r.kindsToChange(); have != "password repository-key channel san binding chap" {
 				t.Errorf("round %d lists %q", round, have)
 			}
 			if !key.Disk.Earlier().Equal(before.Disk) {
@@ -117,7 +136,7 @@ func TestEverySealedFieldIsResealed(t *testing.T) {
 		changes := r.awaitProgress("").GetChanges()
 		unbind := strings.Fields(changes[len(changes)-1].GetCommands()[0]) // ashlar volume unbind VOLUME --from HOST
 		must(r.Admin.UnbindVolume(t.Context(), &metav1.UnbindVolumeRequest{Volume: unbind[3], Host: unbind[5]}))(t)
-		if have := r.kindsToChange(); have != "password repository-key channel" {
+		if have := r.kindsToChange(); have != "password repository-key channel san" {
 			t.Errorf("the CHAP secrets are changed or gone, and the list is %q", have)
 		}
 	})

@@ -325,7 +325,7 @@ func (x *SealKeyReply) GetDiskKeyReplaced() bool {
 // NeededChange names a secret that the holder of an earlier seal key may know, or that cannot be decrypted.
 type NeededChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// kind is repository-key, repository-credentials, repository-proxy, repository, channel, password, authority, chap,
+	// kind is repository-key, repository-credentials, repository-proxy, repository, channel, password, authority, san, chap,
 	// binding, host, disk-key or disk.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// subject says which secret it is, in a few words.

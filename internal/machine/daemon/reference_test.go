@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -313,6 +314,20 @@ func useRepositories(t *testing.T, meta, dir string) {
 		})),
 		failure(admin.CreateStandby(ctx, &metav1.CreateStandbyRequest{Repository: "sample", Cluster: "aaaa"})),
 	); err != nil {
+		t.Fatal(err)
+	}
+
+	// A fill does not end while its source is missing.
+	backup := &metav1.BackupSelector{Repository: "own", Volume: "v", Id: "latest"}
+	waitUntil(t, "the backup has ended", func() error {
+		return failure(admin.VerifyBackup(ctx, &metav1.VerifyBackupRequest{Backup: backup}))
+	})
+	data, _ := filepath.Glob(dir + "/*/*/data") // the pattern is valid
+	for _, packs := range data {
+		err = errors.Join(err, os.RemoveAll(packs))
+	}
+	live := &metav1.RestoreLiveRequest{Restore: &metav1.RestoreBackupRequest{Backup: backup, Suffix: "-live"}}
+	if err := errors.Join(err, failure(admin.RestoreLive(ctx, live))); err != nil {
 		t.Fatal(err)
 	}
 }

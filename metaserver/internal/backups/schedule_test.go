@@ -9,8 +9,10 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
 
@@ -193,6 +195,36 @@ func TestRetentionWaitsForStandbysAndRestores(t *testing.T) {
 		r.wantList("", true, both...)
 		r.must(r.retain(r.ctx))
 		r.wantList("", true, both...)
+	})
+}
+
+func TestRetentionSparesSourceOfFill(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		old := r.plantDaily(1, "db")
+		repository := must(r.e.Repositories.Find(repo))(t)
+		filled := must(r.o.Catalog.Volumes.Create(r.ctx, catalog.VolumeSpec{Name: "filled", Geometry: placement.Geometry{Size: 1 << 20}}))(t)
+		setFill := func(f *snapshots.Fill) {
+			r.must(r.update(r.ctx, func(x *metastore.Tx) error {
+				r.o.Catalog.Fills.Put(x, filled.ID, snapshots.CloneState{Origin: snapshots.Origin{Fill: f}})
+				return nil
+			}))
+		}
+		setFill(&snapshots.Fill{Backup: &snapshots.BackupSource{RepositoryID: repository.ID, ID: old[0]}})
+		must(r.schedule(hourly("1", "db"), true))(t)
+		r.served()
+		r.settle()
+		r.pass(successorAge)
+		r.must(r.retain(r.ctx))
+		both := r.ids("", false)
+		if len(both) != 2 || both[0] != old[0] {
+			t.Fatal(both)
+		}
+
+		setFill(nil)
+		r.must(r.retain(r.ctx))
+		r.wantList("", true, both[1])
 	})
 }
 

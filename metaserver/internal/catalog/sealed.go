@@ -20,7 +20,7 @@ func SealedTables() []seal.Table {
 	apart := seal.TableOf(grantTable, func(_ string, g *grantRecord) []seal.Field { return g.fields(g.Target) })
 	volumes := seal.TableOf(volumeTable, func(_ string, v *VolumeRecord) []seal.Field { return v.sealedFields() })
 	trash := seal.TableOf(trashTable, func(_ string, r *trashRecord) []seal.Field { return r.Volume.sealedFields() })
-	return []seal.Table{listed, apart, volumes, trash}
+	return []seal.Table{volumes, trash, listed, apart}
 }
 
 // LoginPlace returns the place at which the login for a LUN is sealed. Whoever can only write to etcd therefore cannot redirect it.

@@ -65,6 +65,7 @@ func TestRepliesWithSecretsAreAudited(t *testing.T) {
 		"Renew.seal_key":                       "only Join sets it",
 		"Follow.seal_keys":                     "only metaservers get them, and the daemon's log names their machines",
 		"WatchExports":                         "only gateways may call it",
+		"ReportFills":                          "only workers may call it",
 		"ClaimWork":                            "only workers may call it",
 	}
 	used, audited := map[string]bool{}, map[string]bool{}

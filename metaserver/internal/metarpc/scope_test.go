@@ -15,7 +15,7 @@ import (
 )
 
 // refusedCalls are the calls of users that a user with a prefix may not make, because they show or change other volumes, or
-// the cluster.
+// the cluster. Read and Write are calls to workers, which take a ticket.
 var refusedCalls = strings.Fields(`
 	AcceptVolume SetSchedule CreateTarget DeleteTarget MapLUN UnmapLUN AllowInitiator DenyInitiator RedirectTarget
 	MapVolumes AllowHosts
@@ -26,6 +26,7 @@ var refusedCalls = strings.Fields(`
 	AddRepository UpdateRepository ListRepositories RemoveRepository PruneRepository ListWorkers ListJobs ShowJob CancelJob
 	CreateBackup ListBackups ShowBackup VerifyBackup DeleteBackup ListOrphanedBackups DeleteOrphanedBackups RestoreBackup RecoverCluster
 	ConfirmRecoveryKey CreateDiskKey DiskPassphrase ListDisks AddDisk RemoveDisk
+	RestoreLive ScanLuns CreateFromLuns ReleaseLuns ChangeFill Read Write
 	CreateStandby ListStandbys TestStandby PromoteStandby DeleteStandby
 	Init Join CheckJoin ListMachines SetTrust RotateAuthority ExportRecoveryKey InviteMachine RemoveMachine
 	RotateSealKey ShowSealKey CreateUser SetQuota ListUsers RemoveUser ListAudit`)
