@@ -714,6 +714,30 @@ groups:
         annotations:
           summary: "A task on a volume is stuck"
           description: "The cluster keeps retrying. Run ashlar cluster status for the details."
+      - alert: AshlarFillStalled
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"fill-stalled\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: fill-stalled, severity: critical}
+        annotations:
+          summary: "A volume cannot be filled from its source"
+          description: "Bring the source or a worker back, and the fill continues. For a new address or new credentials, and for a source that is gone for good, see docs/tasks/migrate-from-a-san.md. Run ashlar cluster status for the details."
+      - alert: AshlarFillStopped
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"fill-stopped\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: fill-stopped, severity: critical}
+        annotations:
+          summary: "The source of a volume has changed"
+          description: "Find the host that still uses the old LUN, and take its access away. The volume may be a mix of older and newer data, so delete it and move the LUN in again if you can. To accept the LUN as it is now: ashlar volume fill VOLUME --continue. Run ashlar cluster status for the details."
+      - alert: AshlarFillUnreadable
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"fill-unreadable\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: fill-unreadable, severity: critical}
+        annotations:
+          summary: "The source of a volume is damaged"
+          description: "List the ranges with ashlar volume fill VOLUME. Repair the source, or overwrite them on a host. To end the fill with zeroes in their place: ashlar volume fill VOLUME --zero-lost. Run ashlar cluster status for the details."
       - alert: AshlarMoreWorkStuck
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"more-work-stuck\"}) > 0"
         for: 2m
