@@ -227,7 +227,7 @@ func TestLostBlocks(t *testing.T) {
 // TestLostInSteps: the steps over a large loss cover each block once.
 func TestLostInSteps(t *testing.T) {
 	c := create(t, newDisk(t).open(t), 1)
-	m := &layout.Map{Size: 40<<30 + layout.BlockSize, ChunkSize: 16 << 20, StripeUnit: 64 << 10, StripeCount: 4}
+	m := &layout.Map{Size: 600<<30 + layout.BlockSize, ChunkSize: 16 << 20, StripeUnit: 64 << 10, StripeCount: 4}
 	if err := c.History().Rebase(1, 1, layout.LostBase(m)); err != nil {
 		t.Fatal(err)
 	}
@@ -243,7 +243,7 @@ func TestLostInSteps(t *testing.T) {
 		}
 		at = next
 	}
-	if bytes != 40<<30 || steps < 3 {
+	if bytes != 600<<30 || steps < 3 {
 		t.Errorf("%d bytes in %d steps", bytes, steps)
 	}
 }
