@@ -17,7 +17,7 @@ idle() { multipathd show daemon | grep -q idle; }
 vendors() { cat "/sys/block/$(basename "$(readlink -f $device)")"/slaves/*/device/vendor | xargs; }
 
 modprobe -a 9p 9pnet_virtio
-mkdir -p /run/share /srv/db
+mkdir -p /run/share /srv/db /srv/named
 mount -t 9p share /run/share
 multipath -a $wwid
 multipathd
@@ -28,11 +28,14 @@ await test -b $device
 [ "$(vendors)" = IET ]
 name=$(dmsetup info -c --noheadings -o name $device)
 mkfs.ext4 -q -E nodiscard $device
-echo "/dev/mapper/$name /srv/db ext4 _netdev 0 0" >>/etc/fstab
+printf '%s %s ext4 _netdev 0 0\n' "UUID=$(blkid -p -s UUID -o value $device)" /srv/db "/dev/mapper/$name" /srv/named >>/etc/fstab
+udevadm trigger --settle "$(readlink -f $device)"
 mount /srv/db
 for n in 1 2 3 4; do head -c 4M /dev/urandom >/srv/db/file$n; done
 md5sum /srv/db/file* /etc/fstab >/run/sums
 sync
+# The settings for volumes turn user_friendly_names off.
+printf 'multipaths {\n  multipath {\n    wwid %s\n    alias %s\n  }\n}\n' $wwid "$name" >/etc/multipath/conf.d/names.conf
 
 echo "step: stop"
 umount /srv/db
@@ -52,6 +55,7 @@ md5sum /srv/db/new >>/run/sums
 umount /srv/db
 e2fsck -fn $device
 echo 3 >/proc/sys/vm/drop_caches
+mount /srv/named
 mount /srv/db
 md5sum -c /run/sums
-umount /srv/db
+umount /srv/db /srv/named
