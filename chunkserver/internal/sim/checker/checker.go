@@ -295,11 +295,7 @@ func (k *Checker) judge() {
 	if v := k.Salvage; v != nil && v.At != 0 {
 		k.salvaged(v)
 	}
-	all := k.Sets
-	if k.Supplier != nil {
-		all = slices.Concat(all, k.Supplier.Fills)
-	}
-	for _, s := range all {
+	for _, s := range k.chunks() {
 		switch err := checkHistory(s.History); {
 		case errors.Is(err, linearizability.ErrWrong):
 			for _, o := range s.History {
@@ -312,9 +308,17 @@ func (k *Checker) judge() {
 	}
 }
 
+// chunks returns the chunks that have a history.
+func (k *Checker) chunks() []*cluster.Copyset {
+	if k.Supplier == nil {
+		return k.Sets
+	}
+	return slices.Concat(k.Sets, k.Supplier.Fills)
+}
+
 // spoiled reports whether a copyset has a lost block.
 func (k *Checker) spoiled() bool {
-	for _, s := range k.Sets {
+	for _, s := range k.chunks() {
 		var there []replica
 		for _, p := range k.Replicas(s) {
 			if p == nil || p.Host == nil || p.Host.Group(s.ID) == nil {
