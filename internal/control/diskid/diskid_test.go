@@ -27,7 +27,8 @@ func TestNames(t *testing.T) {
 		"no identity": {nil, 0, ownNames},
 		"tgt":         {[][]byte{t10, naa3, naa6}, 3, Names{"naa." + tgt, "3" + tgt, "naa." + tgt, strings.ToUpper(tgt)}},
 		"EUI-64": {
-			[][]byte{t10, of(1, typeEUI, "\xab1234567")}, 2,
+			[][]byte{t10, of(1, typeEUI, "\xab1234567")},
+			2,
 			Names{"eui.ab31323334353637", "2ab31323334353637", "eui.ab31323334353637", "AB31323334353637"},
 		},
 		"vendor id":   {[][]byte{t10}, 1, Names{"t10.IET     0001-1", "1IET_0001-1", "t10.IET_____00012D10000", "IET     0001-1"}},

@@ -224,7 +224,7 @@ func TestKeptIdentity(t *testing.T) {
 		}
 		script, parts := linuxScript(v), ""
 		for _, pattern := range []string{`volumes=.*`, `find_wwid\(\).*`, `(?s)value\(\).*?\n\}`, `(?s)paths\(\).*?\n\)`} {
-			parts += regexp.MustCompile(`\n`+pattern).FindString(script)
+			parts += regexp.MustCompile(`\n` + pattern).FindString(script)
 		}
 		sh := exec.CommandContext(t.Context(), "sh", "-c", parts+`
 			multipath() { :; }; multipathd() { :; }; sessions() { echo at . LOGGED_IN; }

@@ -62,7 +62,10 @@ func (r *Client) Unfilled(ctx context.Context, m *layout.Map, number uint64, off
 	if err != nil {
 		return nil, 0, err
 	}
-	unfilled, stripes := Place(m, slices.Concat(blocks...), slices.Min(append(ends, end))/m.StripeCount)
+	for _, reached := range ends {
+		end = min(end, reached)
+	}
+	unfilled, stripes := Place(m, slices.Concat(blocks...), end/m.StripeCount)
 	return unfilled, int64(stripes) * stripe, nil
 }
 
