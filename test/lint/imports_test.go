@@ -238,6 +238,7 @@ var apiImporters = []string{
 	"storage/trust",
 	"storage/trust/trusttest",
 	"metaserver/internal/jobs/...", // it passes the workers' messages on
+	"metaserver/internal/fills",    // like jobs
 	"metaserver/internal/recovery",
 	"metaserver/internal/sealkey",
 	"metaserver/internal/salvage", // its tests

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/diskid"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -31,12 +31,18 @@ type Fills struct {
 	}
 }
 
-// FillStatus is what the workers have reported about a fill. It is never modified.
+// FillStatus is what the workers have reported about a fill. It is never modified. metav1.Fill explains the fields.
 type FillStatus struct {
-	// Progress has the fields of the message that the record lacks, and the fill's number.
-	Progress *metav1.Fill
-	// Workers is as in metav1.Fill.
+	Number  uint64
 	Workers []string
+	Worker  string
+	// Stalled is why hosts cannot read unfilled blocks, and Paused why only the pass waits. Ended means that a pass has reached the end.
+	Stalled, Paused string
+	Ended           bool
+	Done, Total     uint64
+	Left            time.Duration
+	UnreadableBytes uint64
+	Unreadable      []snapshots.Range
 }
 
 func newFills(cat *Catalog) *Fills {

@@ -147,7 +147,7 @@ func (m *Manager) publish(running bool) (changes []change) {
 				changes = append(changes, c)
 			}
 		}
-		status[s.v.ID] = &catalog.FillStatus{Progress: f.progress(s, workers, now), Workers: addresses(workers, f.pass.worker, s.v.ID)}
+		status[s.v.ID] = f.status(s, workers, now)
 		if s.spec != nil {
 			s.spec.Pass, s.spec.From = f.pass.id, f.pass.from
 			specs, owners = append(specs, s.spec), append(owners, f.pass.worker)

@@ -227,32 +227,32 @@ func (m *Manager) event(x *metastore.Tx, v *catalog.VolumeRecord, action string,
 	x.Apply(func() { m.o.Record(e) })
 }
 
-// progress returns the part of a fill's message that its record lacks.
-func (f *fill) progress(s *source, workers []jobs.Listener, now time.Time) *metav1.Fill {
-	out := &metav1.Fill{Number: f.number, State: metav1.FillState_FILL_STATE_RUNNING, Done: f.done, Total: f.total, Worker: f.pass.worker}
-	if p := cmp.Or(f.ended, f.pass.last); p != nil {
-		out.UnreadableBytes = p.GetUnreadableBytes()
-		out.Unreadable = p.GetUnreadable()[:min(len(p.GetUnreadable()), rangesMax)]
+// status returns what is known about a fill beyond its record.
+func (f *fill) status(s *source, workers []jobs.Listener, now time.Time) *catalog.FillStatus {
+	p := cmp.Or(f.ended, f.pass.last)
+	out := &catalog.FillStatus{
+		Number: f.number, Workers: addresses(workers, f.pass.worker, s.v.ID), Worker: f.pass.worker, Ended: f.ended != nil,
+		Done: f.done, Total: f.total, UnreadableBytes: p.GetUnreadableBytes(),
+	}
+	for _, r := range p.GetUnreadable()[:min(len(p.GetUnreadable()), rangesMax)] {
+		out.Unreadable = append(out.Unreadable, snapshots.Range{Offset: int64(r.GetOffset()), Length: int64(r.GetLength())})
 	}
 
 	lasting := !f.troubled.IsZero() && now.Sub(f.troubled) >= stallAfter
-	anyUp := slices.ContainsFunc(workers, func(w jobs.Listener) bool { return w.Up })
+	trouble := names.Clean(f.trouble.GetTrouble(), textMax)
 	switch {
 	case s.problem != "":
-		out.State, out.Error = metav1.FillState_FILL_STATE_STALLED, s.problem
-	case lasting && f.pass.id == 0 && !anyUp:
-		out.State, out.Error = metav1.FillState_FILL_STATE_STALLED, "no worker is up"
+		out.Stalled = s.problem
+	case lasting && !slices.ContainsFunc(workers, func(w jobs.Listener) bool { return w.Up }):
+		out.Stalled = "no worker is up"
 	case lasting && f.trouble.GetSourceTrouble():
-		out.State, out.Error = metav1.FillState_FILL_STATE_STALLED, names.Clean(f.trouble.GetTrouble(), textMax)
+		out.Stalled = trouble
 	case s.pause != "":
-		out.State, out.Error = metav1.FillState_FILL_STATE_PAUSED, s.pause
+		out.Paused = s.pause
 	case lasting:
-		out.State, out.Error = metav1.FillState_FILL_STATE_PAUSED, names.Clean(cmp.Or(f.trouble.GetTrouble(), "no worker has taken the fill"), textMax)
-	case f.ended.GetUnreadableBytes() > 0:
-		out.State = metav1.FillState_FILL_STATE_UNREADABLE
-		out.Error = fmt.Sprintf("the source cannot read %s", format.ExactSize(out.GetUnreadableBytes()))
+		out.Paused = cmp.Or(trouble, "no worker has taken the fill")
 	case f.done > f.older.done && now.Sub(f.older.at) >= rateLeast:
-		out.LeftMs = uint64(float64(f.total-f.done) / float64(f.done-f.older.done) * float64(now.Sub(f.older.at).Milliseconds()))
+		out.Left = time.Duration(float64(f.total-f.done) / float64(f.done-f.older.done) * float64(now.Sub(f.older.at)))
 	}
 	return out
 }

@@ -51,7 +51,11 @@ func (r *passRig) run(length time.Duration, report *metav1.FillProgress) {
 	}
 }
 
-func (r *passRig) state() metav1.FillState { return r.f.progress(r.s, r.workers, r.now).GetState() }
+// trouble returns what the status shows of it.
+func (r *passRig) trouble() string {
+	s := r.f.status(r.s, r.workers, r.now)
+	return s.Stalled + s.Paused
+}
 
 func TestPassStaysWithSlowWorker(t *testing.T) {
 	t.Parallel()
@@ -63,8 +67,8 @@ func TestPassStaysWithSlowWorker(t *testing.T) {
 	for range 10 {
 		r.run(time.Minute, &metav1.FillProgress{Total: testSize})
 		r.run(3*time.Second, &metav1.FillProgress{Trouble: "a timeout", SourceTrouble: true})
-		if r.f.pass.id != first.id || r.state() != metav1.FillState_FILL_STATE_RUNNING {
-			t.Fatalf("the pass is %+v, and the state %v", r.f.pass, r.state())
+		if r.f.pass.id != first.id || r.trouble() != "" {
+			t.Fatalf("the pass is %+v, and the trouble %q", r.f.pass, r.trouble())
 		}
 	}
 	if got := addresses(r.workers, "c", 1); !slices.Equal(got, []string{"c:1", "b:1", "a:1"}) {
@@ -75,27 +79,27 @@ func TestPassStaysWithSlowWorker(t *testing.T) {
 func TestPassMovesOn(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		event  func(*passRig)
-		worker string
-		state  metav1.FillState
+		event   func(*passRig)
+		worker  string
+		trouble string
 	}{
-		"down": {func(r *passRig) { r.workers[1].Up = false }, "c", metav1.FillState_FILL_STATE_RUNNING},
+		"down": {func(r *passRig) { r.workers[1].Up = false }, "c", ""},
 		"restarted": {func(r *passRig) {
 			r.m.mu.reporters["b"] = reporter{run: 2}
-		}, "c", metav1.FillState_FILL_STATE_RUNNING},
+		}, "c", ""},
 		"no source": {func(r *passRig) {
 			r.run(handOverAfter+time.Second, &metav1.FillProgress{Trouble: "not mounted", SourceTrouble: true})
-		}, "c", metav1.FillState_FILL_STATE_STALLED},
+		}, "c", "not mounted"},
 		"unreadable": {func(r *passRig) {
 			r.run(repeatAfter+time.Second, &metav1.FillProgress{Ended: true, UnreadableBytes: 4096})
-		}, "b", metav1.FillState_FILL_STATE_UNREADABLE},
+		}, "b", ""},
 	} {
 		r := newPassRig()
 		first := r.f.pass.id
 		c.event(r)
 		r.run(time.Second, &metav1.FillProgress{})
-		if r.f.pass.id <= first || r.f.pass.worker != c.worker || r.state() != c.state {
-			t.Errorf("%s: the pass is %+v, and the state %v", name, r.f.pass, r.state())
+		if r.f.pass.id <= first || r.f.pass.worker != c.worker || r.trouble() != c.trouble {
+			t.Errorf("%s: the pass is %+v, and the trouble %q", name, r.f.pass, r.trouble())
 		}
 	}
 }
@@ -106,8 +110,8 @@ func TestTimeLeft(t *testing.T) {
 	for done := range uint64(100) {
 		r.run(time.Second, &metav1.FillProgress{Done: done << 20, Total: 300 << 20})
 	}
-	if left := r.f.progress(r.s, r.workers, r.now).GetLeftMs(); left != 201_000 {
-		t.Errorf("%d ms are left", left)
+	if left := r.f.status(r.s, r.workers, r.now).Left; left.Round(time.Second) != 201*time.Second {
+		t.Errorf("%v are left", left)
 	}
 }
 
