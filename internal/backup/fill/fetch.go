@@ -19,7 +19,7 @@ import (
 const (
 	// fetchMax is the most that one call fetches, and flightMax the most that one flight does, in bytes.
 	fetchMax, flightMax = 32 << 20, 1 << 20
-	// leafSize is the size of a leaf of a copyset's map, and of an extent of a backup. A fetch is followed by the rest of its leaves.
+	// leafSize is the size of a leaf of a copyset's map, and of an extent of a backup. The read-ahead covers whole leaves.
 	leafSize = 256 << 10
 	// aheadMax is the longest read-ahead, in bytes. streamsMax is the number of sequential readers that a fill follows.
 	aheadMax, streamsMax = 8 << 20, 8
@@ -217,6 +217,9 @@ func (f *fill) fly(this *flight) {
 // readAhead starts flights for what is likely to be read after a fetch, as far as there is memory for them.
 func (f *fill) readAhead(fetched, leaves Range) {
 	likely := f.fetch.follow(leaves).within(Range{0, f.size})
+	if likely.Length == 0 {
+		return
+	}
 	for _, r := range []Range{between(max(fetched.End(), likely.Offset), likely.End()), between(likely.Offset, fetched.Offset)} {
 		for r.Length > 0 {
 			next, gap := f.join(r, nil)
@@ -235,17 +238,20 @@ func (f *fill) readAhead(fetched, leaves Range) {
 	}
 }
 
-// follow notes the leaves of a fetch, and returns what is newly worth reading: those leaves, and more if they continue a stream.
+// follow notes the leaves of a fetch, and returns what is newly worth reading. That is nothing for a lone fetch, because the next one
+// would wait for the disks behind it. A second one in the same leaves gets the rest of them, and one that continues a stream more.
 func (f *fetcher) follow(leaves Range) Range {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := stream{last: leaves, end: leaves.Offset}
-	if i := slices.IndexFunc(f.mu.streams, func(s stream) bool { return s.last.Offset <= leaves.Offset && leaves.Offset <= s.end }); i >= 0 {
-		s = f.mu.streams[i]
-		f.mu.streams = slices.Delete(f.mu.streams, i, i+1)
-	} else if len(f.mu.streams) == streamsMax {
-		f.mu.streams = slices.Delete(f.mu.streams, 0, 1)
+	i := slices.IndexFunc(f.mu.streams, func(s stream) bool {
+		return s.last.Offset <= leaves.Offset && leaves.Offset <= max(s.end, s.last.End())
+	})
+	if i < 0 {
+		f.mu.streams = append(f.mu.streams[max(0, len(f.mu.streams)+1-streamsMax):], stream{last: leaves, end: leaves.Offset})
+		return Range{}
 	}
+	s := f.mu.streams[i]
+	f.mu.streams = slices.Delete(f.mu.streams, i, i+1)
 	if leaves.End() > s.last.End() {
 		s.last = leaves
 		s.window = min(max(2*s.window, leafSize), aheadMax)

@@ -15,19 +15,21 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
-func TestFetchAnswersBeforeTheRestOfItsLeaf(t *testing.T) {
+func TestOnlySecondFetchGetsTheRestOfItsLeaf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(4*mib, Range{mib, 100 * kib})
 		w.on("read", time.Second, nil)
 		r := newRig(t, w).change(withoutPass)
+		r.mustFetch(mib, 4*kib)
+		r.after(time.Minute)
 		r.mustFetch(mib+96*kib, 8*kib)
 		w.with(func() {
-			if zero, ok := w.filled[mib+100*kib]; len(w.filled) != 2 || !ok || zero != 0 {
+			if zero, ok := w.filled[mib+100*kib]; len(w.filled) != 3 || !ok || zero != 0 {
 				t.Errorf("at the reply, the volume has %v", w.filled)
 			}
 		})
 		r.after(time.Minute)
-		if err := w.missing(Range{mib, leafSize}); err != nil || len(w.filled) != leafSize/blockSize || w.readBytes != leafSize {
+		if err := w.missing(Range{mib, leafSize}); err != nil || len(w.filled) != leafSize/blockSize || w.readBytes != leafSize+4*kib {
 			t.Errorf("%d blocks are filled, and %d bytes were read: %v", len(w.filled), w.readBytes, err)
 		}
 	})
@@ -110,7 +112,7 @@ func TestFetchErrors(t *testing.T) {
 		r.after(0)
 		for _, call := range []string{"read", "write"} {
 			w.on(call, 0, errAway)
-			if _, err := r.fetch(0, 0, 4*kib); status.Code(err) != codes.Unavailable || len(w.filled) != leafSize/blockSize {
+			if _, err := r.fetch(0, 0, 4*kib); status.Code(err) != codes.Unavailable || len(w.filled) != 1 {
 				t.Errorf("%s fails: %v, and %d blocks are filled", call, err, len(w.filled))
 			}
 		}
