@@ -206,7 +206,7 @@ func testText(_ *metav1.FillSpec, err error) string { return err.Error() }
 
 // newRig returns a rig whose fills start with the first change.
 func newRig(t *testing.T, worlds ...*world) *rig {
-	r := &rig{t: t, Set: New(Options{Log: zap.NewNop(), Text: testText, Open: func(spec *metav1.FillSpec, _ Hooks) (Source, Target, error) {
+	r := &rig{t: t, Set: New(Options{Log: zap.NewNop(), Text: testText, Refresh: context.Cause, Open: func(spec *metav1.FillSpec, _ Hooks) (Source, Target, error) {
 		w := worlds[spec.GetVolume()]
 		if spec.GetLun() != nil {
 			return lun{w}, w, nil
@@ -216,6 +216,7 @@ func newRig(t *testing.T, worlds ...*world) *rig {
 	t.Cleanup(r.Close)
 	for i, w := range worlds {
 		r.specs = append(r.specs, &metav1.FillSpec{Volume: uint64(i), Number: 7, Pass: uint64(i + 1), Target: &metav1.VolumeVersion{Size: uint64(w.size)}})
+		r.specs[i].Source = &metav1.FillSpec_Snapshot{Snapshot: &metav1.VolumeVersion{Volume: uint64(i)}}
 	}
 	return r
 }

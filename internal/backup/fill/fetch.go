@@ -23,9 +23,10 @@ const (
 	leafSize = 256 << 10
 	// aheadMax is the longest read-ahead, in bytes. streamsMax is the number of sequential readers that a fill follows.
 	aheadMax, streamsMax = 8 << 20, 8
-	// The memory of all flights that hosts wait for, of those from sources that have just failed, and of all read-ahead. A fill
-	// gets half of the first at most. A flight counts as flightMin at least, which limits their number.
-	fetchMemory, slowFetchMemory, aheadMemory = 16 << 20, 4 << 20, 16 << 20
+	// The memory of all flights that hosts wait for, of those from sources that have just failed, and of all read-ahead. The fills
+	// from one origin get originMemory of the first. A flight counts as flightMin at least, which limits their number.
+	fetchMemory, slowFetchMemory, aheadMemory = 24 << 20, 4 << 20, 16 << 20
+	originMemory                              = 8 << 20
 	flightMin                                 = 64 << 10
 	// flightTimeout ends a flight for which no host is waiting any more.
 	flightTimeout = 2 * time.Minute

@@ -1,8 +1,10 @@
 package fill
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/internal/base/bulkcodec"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/internal/control/sanurl"
 )
 
 // locateEvery is the interval at which the routes of a fill are renewed, so that no fetch waits for a metaserver.
@@ -39,6 +42,8 @@ type Options struct {
 	Open func(*metav1.FillSpec, Hooks) (Source, Target, error)
 	// Admit waits until the bandwidth limit allows some bytes from outside the cluster. It may be nil.
 	Admit func(ctx context.Context, bytes int) error
+	// Refresh returns nil once Update has got the list that the metaserver had at some time after the call began.
+	Refresh func(context.Context) error
 	// Text returns the text of an error for users.
 	Text func(*metav1.FillSpec, error) string
 }
@@ -67,6 +72,8 @@ type Set struct {
 	mu      struct {
 		sync.Mutex
 		fills map[id]*fill
+		// shares has the memory for the fetches from each origin.
+		shares map[string]*semaphore.Weighted
 	}
 }
 
@@ -85,6 +92,13 @@ func (s *Set) Update(specs []*metav1.FillSpec) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	next := make(map[id]*fill, len(specs))
+	shares := map[string]*semaphore.Weighted{}
+	for _, spec := range specs {
+		if o := origin(spec); shares[o] == nil {
+			shares[o] = cmp.Or(s.mu.shares[o], semaphore.NewWeighted(originMemory))
+		}
+	}
+	s.mu.shares = shares
 	for _, spec := range specs {
 		key := id{spec.GetVolume(), spec.GetNumber()}
 		if next[key] != nil {
@@ -103,6 +117,12 @@ func (s *Set) Update(specs []*metav1.FillSpec) {
 		}
 	}
 	s.mu.fills = next
+}
+
+// origin names the repository, the SAN or the volume from which a fill reads. All fills from one origin may hang together.
+func origin(spec *metav1.FillSpec) string {
+	url, _ := sanurl.Parse(spec.GetLun().GetAccess().GetUrl()) // other sources have no portal
+	return fmt.Sprint(url.Portal, spec.GetBackup().GetRepositoryId(), spec.GetSnapshot().GetVolume())
 }
 
 // essence returns the parts of a spec that cannot change while a fill is open.
@@ -162,7 +182,7 @@ var errStopped = errors.New("the fill is stopped, because its source has changed
 func (s *Set) start(spec *metav1.FillSpec) *fill {
 	f := &fill{set: s, size: replicas.WholeBlocks(int64(spec.GetTarget().GetSize())), err: errStopped}
 	f.spec.Store(spec)
-	f.fetch.memory = semaphore.NewWeighted(fetchMemory / 2)
+	f.fetch.memory = s.mu.shares[origin(spec)]
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	if !spec.GetStopped() {
 		f.source, f.target, f.err = s.o.Open(spec, Hooks{Retrying: f.retrying, Admit: f.admit})

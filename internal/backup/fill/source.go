@@ -49,11 +49,14 @@ type Source interface {
 	Close()
 }
 
+// PartSumSize is the length of the sum of one part in a fingerprint.
+const PartSumSize = 8
+
 // Mutable is a Source that others could write to. The worker with the pass watches it.
 type Mutable interface {
 	Source
-	// Fingerprint returns a hash of parts of the content, which it reads in the background with little memory. An unreadable
-	// block does not make it fail.
+	// Fingerprint returns a sum of PartSumSize bytes for each of some parts of the content, which it reads in the background
+	// with little memory. The sum of a part with an unreadable block is all zeroes.
 	Fingerprint(ctx context.Context) ([]byte, error)
 	// Reserved reports whether the cluster's reservation still keeps others out, or none is wanted. The key or reservation of
 	// another is ErrChanged.

@@ -2,8 +2,11 @@ package fill
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
@@ -14,7 +17,11 @@ const (
 	secondCheckAfter, fingerprintEvery = 5 * time.Second, time.Minute
 	// reservationEvery is the interval between checks of the reservation, and recheckAfter the pause after a check has failed.
 	reservationEvery, recheckAfter = 10 * time.Second, 2 * time.Second
+	// confirmMax bounds the wait for the metaserver before a reservation is taken again.
+	confirmMax = 5 * time.Second
 )
+
+var errUnconfirmed = errors.New("the LUN has lost its reservation, which is taken again once a metaserver responds")
 
 var errOtherContent = fmt.Errorf("%w: its content differs from that at the start of the fill, so a host has written to it", ErrChanged)
 
@@ -78,9 +85,23 @@ func (p *pass) check(ctx context.Context, m Mutable, l *lane, fingerprint bool) 
 		return p.compare(sum)
 	})
 	if err == nil && !reserved {
-		err = m.Reserve(ctx)
+		err = p.reserveAgain(ctx, m)
 	}
 	return err == nil, err
+}
+
+// reserveAgain takes a reservation that has vanished. An administrator may have released it after deleting the volume, so the
+// metaserver has to confirm the fill first. ctx ends if it does not.
+func (p *pass) reserveAgain(ctx context.Context, m Mutable) error {
+	brief, cancel := context.WithTimeout(ctx, confirmMax)
+	defer cancel()
+	if p.set.o.Refresh(brief) != nil {
+		return cmp.Or(ctx.Err(), errUnconfirmed)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return m.Reserve(ctx)
 }
 
 // compare compares a fingerprint with the metaserver's, and with the first one of the pass.
@@ -88,12 +109,23 @@ func (p *pass) compare(sum []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, want := range [][]byte{p.spec.Load().GetLun().GetFingerprint(), p.mu.fingerprint} {
-		if len(want) > 0 && !bytes.Equal(sum, want) {
+		if len(want) > 0 && !sameParts(sum, want) {
 			return errOtherContent
 		}
 	}
-	p.mu.fingerprint = sum
+	if p.mu.fingerprint == nil {
+		p.mu.fingerprint = sum
+	}
 	return nil
+}
+
+// sameParts reports whether two fingerprints agree in all parts that both could read. A block that goes bad is no write.
+func sameParts(a, b []byte) bool {
+	unreadable := make([]byte, PartSumSize)
+	parts := func(sums []byte) [][]byte { return slices.Collect(slices.Chunk(sums, PartSumSize)) }
+	return slices.EqualFunc(parts(a), parts(b), func(a, b []byte) bool {
+		return bytes.Equal(a, b) || bytes.Equal(a, unreadable) || bytes.Equal(b, unreadable)
+	})
 }
 
 func (p *pass) setWatchTrouble(err error) {

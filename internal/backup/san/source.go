@@ -16,9 +16,9 @@ import (
 const (
 	// volumeBlock is the unit of a fill, in bytes.
 	volumeBlock = 4096
-	// The fingerprint covers so many bytes at the start and at the end of a LUN.
+	// The fingerprint covers so many bytes at the start of a LUN, and one part at its end.
 	fingerprintHead = 64 << 20
-	fingerprintTail = 1 << 20
+	fingerprintPart = 1 << 20
 )
 
 var (
@@ -198,39 +198,25 @@ func (s *Source) read(ctx context.Context, offset int64, data []byte, p fill.Pri
 
 func roundUp(n int64) int64 { return (n + volumeBlock - 1) &^ (volumeBlock - 1) }
 
-// Fingerprint implements fill.Mutable. It is the SHA-256 of the first 64 MiB and the last MiB, with zeroes for unreadable
-// blocks. Fills store it, so it must stay the same in later releases.
-func (s *Source) Fingerprint(ctx context.Context) ([]byte, error) {
-	hash, buffer, end := sha256.New(), make([]byte, transferMax), roundUp(s.size)
-	for offset := int64(0); offset < end; {
+// Fingerprint implements fill.Mutable. Its parts are each of the first 64 MiB, and the last MiB. Each has the start of its
+// SHA-256. Fills store the result, so it must stay the same in later releases.
+func (s *Source) Fingerprint(ctx context.Context) (sums []byte, err error) {
+	buffer, end := make([]byte, fingerprintPart), roundUp(s.size)
+	for offset := int64(0); offset < end; offset += fingerprintPart {
 		if offset == fingerprintHead {
-			offset = max(offset, end-fingerprintTail)
+			offset = max(offset, end-fingerprintPart)
 		}
-		data := buffer[:min(transferMax, end-offset)]
-		if err := s.readAround(ctx, offset, data); err != nil {
+		data := buffer[:min(fingerprintPart, end-offset)]
+		var sum [sha256.Size]byte
+		switch err := s.read(ctx, offset, data, fill.Background, toWatch); {
+		case err == nil:
+			sum = sha256.Sum256(data)
+		case !errors.Is(err, fill.ErrUnreadable):
 			return nil, err
 		}
-		hash.Write(data)
-		offset += int64(len(data))
+		sums = append(sums, sum[:fill.PartSumSize]...)
 	}
-	return hash.Sum(nil), nil
-}
-
-// readAround reads zeroes in place of unreadable blocks.
-func (s *Source) readAround(ctx context.Context, offset int64, data []byte) error {
-	err := s.read(ctx, offset, data, fill.Background, toWatch)
-	if !errors.Is(err, fill.ErrUnreadable) {
-		return err
-	}
-	if len(data) == volumeBlock {
-		clear(data)
-		return nil
-	}
-	half := roundUp(int64(len(data)) / 2)
-	if err := s.readAround(ctx, offset, data[:half]); err != nil {
-		return err
-	}
-	return s.readAround(ctx, offset+half, data[half:])
+	return sums, nil
 }
 
 // Reserved implements fill.Mutable. It also checks the identity and the size, because not every SAN reports their change.

@@ -68,7 +68,7 @@ func TestCopy(t *testing.T) {
 				t.Errorf("%d of %d bytes count as data", copied, len(got))
 			}
 			sum, err := source.Fingerprint(t.Context())
-			if err != nil || [32]byte(sum) != sha256.Sum256(padded) {
+			if err != nil || !bytes.Equal(sum, partSums(padded)) {
 				t.Errorf("fingerprint %x, %v", sum, err)
 			}
 			wantError(t, readBlock(t, source, roundUp(c.size)), "beyond the end")
@@ -249,8 +249,7 @@ func TestMediumError(t *testing.T) {
 		t.Errorf("a read of a bad block: %v", err)
 	}
 	wantData(t, source, 0, data[:end])
-	clear(data[end:])
-	if sum, err := source.Fingerprint(t.Context()); err != nil || [32]byte(sum) != sha256.Sum256(data) {
+	if sum, err := source.Fingerprint(t.Context()); err != nil || !bytes.Equal(sum, make([]byte, fill.PartSumSize)) {
 		t.Errorf("fingerprint %x, %v", sum, err)
 	}
 }
@@ -368,4 +367,13 @@ func TestLUNsShareLogins(t *testing.T) {
 		source.Close()
 	}
 	testenv.Eventually(t, "the logins end", func() bool { return logins() == 0 })
+}
+
+// partSums returns the fingerprint of a LUN that is small enough to be covered whole.
+func partSums(data []byte) (sums []byte) {
+	for part := range slices.Chunk(data, mib) {
+		sum := sha256.Sum256(part)
+		sums = append(sums, sum[:fill.PartSumSize]...)
+	}
+	return sums
 }

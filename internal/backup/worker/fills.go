@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -33,7 +34,7 @@ type fillSet interface {
 
 // runFills adds the service that follows the fills of the cluster.
 func (w *Worker) runFills(o *fillOpener) *fill.Set {
-	set := fill.New(fill.Options{Log: w.o.Log, Open: o.open, Admit: o.executor.down.admit, Text: fillText})
+	set := fill.New(fill.Options{Log: w.o.Log, Open: o.open, Admit: o.executor.down.admit, Text: fillText, Refresh: w.fillReports.await})
 	w.services = append(w.services, func(ctx context.Context) {
 		defer set.Close()
 		w.listening.Wait()
@@ -48,6 +49,7 @@ func (w *Worker) fillLoop(ctx context.Context, set fillSet, idle func()) {
 	for known := uint64(0); ctx.Err() == nil; {
 		began := time.Now()
 		pause := fillsPause
+		number := w.fillReports.begin()
 		reply, err := w.reportFills(ctx, set, known)
 		switch {
 		case errors.Is(err, errNews):
@@ -64,6 +66,9 @@ func (w *Worker) fillLoop(ctx context.Context, set fillSet, idle func()) {
 			if known = reply.GetVersion(); known != 0 {
 				pause = 0
 			}
+		}
+		if err == nil {
+			w.fillReports.answered(number)
 		}
 		_ = wait.Sleep(ctx, pause-time.Since(began)) // the loop checks ctx
 	}
@@ -90,4 +95,18 @@ func (w *Worker) reportFills(ctx context.Context, set fillSet, known uint64) (*m
 		return nil, context.Cause(ctx)
 	}
 	return reply, err
+}
+
+// reportCounter numbers the reports of fills, so that others can wait for the reply to a new one.
+type reportCounter struct{ begun, replied atomic.Uint64 }
+
+func (c *reportCounter) begin() uint64 { return c.begun.Add(1) }
+
+// answered notes that the reply to a report has been applied.
+func (c *reportCounter) answered(number uint64) { c.replied.Store(number) }
+
+// await waits until a report that begins after the call has been answered.
+func (c *reportCounter) await(ctx context.Context) error {
+	before := c.begun.Load()
+	return wait.Until(ctx, fillsPause, func() (bool, error) { return c.replied.Load() > before, nil })
 }

@@ -47,14 +47,15 @@ type stepFunc func(ctx context.Context, a *metav1.Assignment, p *progress) (*met
 
 // Worker is the daemon.
 type Worker struct {
-	cfg     Config
-	o       Options
-	run     uint64
-	node    metav1.NodeClient
-	step    stepFunc
-	claims  *claimSet
-	calls   callSet
-	metrics *metrics
+	fillReports reportCounter
+	cfg         Config
+	o           Options
+	run         uint64
+	node        metav1.NodeClient
+	step        stepFunc
+	claims      *claimSet
+	calls       callSet
+	metrics     *metrics
 	// services run beside the claims until their context is done, and closers release what New has opened.
 	services []func(context.Context)
 	closers  []func() error
