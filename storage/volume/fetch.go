@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,13 +103,9 @@ func (o *operation) fetch(ctx context.Context, p *piece, number uint64, last *fe
 	return o.take(ctx, r)
 }
 
-// awaitFetch fetches the blocks that r needs. Waits does not report the time, because no copyset is to blame.
+// awaitFetch fetches the blocks that r needs.
 func (o *operation) awaitFetch(ctx context.Context, r *chunkwire.Request, last *fetches) error {
 	h := o.handle
-	listed := cmp.Or(o.parent, o)
-	listed.waiter.checks.Add(1)
-	defer listed.waiter.checks.Add(-1)
-	defer listed.restartWaiting()
 	if err := h.sleep(ctx, last.pause); err != nil {
 		return err
 	}

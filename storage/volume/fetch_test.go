@@ -143,15 +143,17 @@ func TestFirstTouch(t *testing.T) {
 	})
 }
 
-// TestAbortDuringFetch: a write that waits for a fetch is no stall, delays no fence, and never takes effect after its abort.
+// TestAbortDuringFetch: a write that waits for a fetch is reported, delays no fence, and never takes effect after its abort.
 func TestAbortDuringFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, x := openFilling(t, false, alwaysWanted)
 		x.hang = make(chan struct{})
 		ctx, abort := context.WithCancel(t.Context())
 		done := start(func() error { return h.WriteAt(ctx, make([]byte, 512), 0) })
-		waitsAfter(t, h, 5)
-		time.Sleep(5 * time.Second)
+		time.Sleep(10 * time.Second)
+		if waits := h.Waits(); len(waits) != 1 || waits[0].Age < 9*time.Second {
+			t.Errorf("the waits are %v", waits)
+		}
 
 		began := time.Now()
 		abort()
@@ -161,7 +163,6 @@ func TestAbortDuringFetch(t *testing.T) {
 		if err := <-done; !errors.Is(err, context.Canceled) || time.Since(began) != 0 {
 			t.Errorf("the abort has taken %v: %v", time.Since(began), err)
 		}
-		waitsAfter(t, h, 1)
 		close(x.hang)
 		got := make([]byte, block)
 		if err := h.ReadAt(t.Context(), got, 0); err != nil || !bytes.Equal(got, source(block)) {
@@ -213,7 +214,7 @@ func TestFetchFailures(t *testing.T) {
 				waits = h.Waits()
 			}
 			x.change(func() {
-				if len(done) > 0 || len(waits) > 0 || len(x.fetches) > 150 {
+				if len(done) > 0 || len(waits) != 1 || len(x.fetches) > 150 {
 					t.Errorf("%s: %d results, the waits %v and %d fetches", name, len(done), waits, len(x.fetches))
 				}
 				c.then(x)

@@ -29,8 +29,7 @@ const (
 type Wait struct {
 	// Read is true if the operation does not modify the volume.
 	Read bool
-	// Age is the time since its last progress, without the time for which it has waited for its initiator or
-	// for a fetch.
+	// Age is the time since its last progress, without the time for which it has waited for its initiator.
 	Age time.Duration
 	// Aborted is true if it was canceled, AbortedFor ago. Age includes that time.
 	Aborted    bool
@@ -58,7 +57,7 @@ type waiter struct {
 	slow  bool
 	// checking is true if the last call to Waits found the operation waiting for a liveness check.
 	checking bool
-	// checks counts the liveness checks and fetches for which the operation and its helpers are waiting.
+	// checks counts the liveness checks for which the operation and its helpers are waiting.
 	checks atomic.Int32
 }
 

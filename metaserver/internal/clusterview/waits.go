@@ -72,6 +72,9 @@ func (p *View) findWaits() map[layout.VolumeID]Wait {
 				w.Gateway = g.Name
 				w.Copyset = c.Copyset
 			}
+			if v := p.volumes[c.Volume]; v != nil && v.Clone.Filling() { // it may wait for a fetch instead
+				w.Copyset = 0
+			}
 			w.Reads = w.Reads || c.Read && c.Age >= stalledAfter
 			out[c.Volume] = w
 		}

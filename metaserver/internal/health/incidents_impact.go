@@ -101,6 +101,9 @@ func (x *impact) addUnavailable() {
 	if x.alarms.has(alarm.NoQuorum, alarm.VolumeWaits) {
 		x.addStalled(x.stalled())
 	}
+	if waiting := x.alarms.of(alarm.FillStalled, alarm.FillStopped); len(waiting) > 0 {
+		x.describe(x.namedVolumes(waiting), "reads of the unfilled blocks of %s wait.", "reads of the unfilled blocks of %s wait.")
+	}
 	if x.alarms.has(alarm.CommandsWait) {
 		x.addStalled(x.waitingVolumes())
 	}
@@ -117,9 +120,6 @@ func (x *impact) addUnavailable() {
 			return clusterview.LostBlocks(v.Clone.Lost, x.Catalog.Losses[v.ID]) != nil
 		}),
 			"reads of the lost blocks of %s fail.", "reads of the lost blocks of %s fail.")
-	}
-	if waiting := x.alarms.of(alarm.FillStalled, alarm.FillStopped); len(waiting) > 0 {
-		x.describe(x.namedVolumes(waiting), "reads of the unfilled blocks of %s wait.", "reads of the unfilled blocks of %s wait.")
 	}
 	if failing := x.alarms.of(alarm.FillUnreadable); len(failing) > 0 {
 		x.describe(x.namedVolumes(failing), "reads of some unfilled blocks of %s fail.", "reads of some unfilled blocks of %s fail.")

@@ -20,18 +20,18 @@ func (p *cluster) waitingVolumes() []*catalog.VolumeRecord {
 func (p *problems) waitProblems() {
 	var names []string
 	var longest clusterview.Wait
-	var example string
+	var example *catalog.VolumeRecord
 	for _, v := range p.waitingVolumes() {
 		names = append(names, v.Name)
 		if w := p.Wait(v.ID); w.For > longest.For {
 			longest = w
-			example = v.Name
+			example = v
 		}
 	}
 	if len(names) == 0 {
 		return
 	}
-	where := "volume " + example
+	where := "volume " + example.Name
 	if _, known := p.copysets[longest.Copyset]; known {
 		where = fmt.Sprintf("copyset %d of %s", longest.Copyset, where)
 	}
@@ -39,6 +39,12 @@ func (p *problems) waitProblems() {
 	p.raise(alarm.CommandsWait, alarm.With{"volumes": phrase("volume", names), "wait": wait, "example": where})
 	p.about("volume", names...)
 	p.advise(p.waitRemedy(longest))
+	if example.Clone.Filling() {
+		p.advise(action.Remedy{
+			action.Format("The volume is being filled, so check its source (%s).", action.VolumeFill.With(example.Name)),
+			action.Format("Check that gateway %s reaches the port of each worker (%s).", longest.Gateway, action.WorkerList),
+		})
+	}
 }
 
 // waitRemedy returns the steps that find the cause of a wait, along the path of the command.
@@ -60,7 +66,7 @@ func (p *cluster) waitRemedy(w clusterview.Wait) action.Remedy {
 func (g *grouping) waitCauses(*alarmNode) alarmList {
 	return explainAll(g.waitingVolumes(), func(v *catalog.VolumeRecord) alarmList {
 		w := g.Wait(v.ID)
-		causes := g.about("gateway", w.Gateway, alarm.GatewayCutOff)
+		causes := slices.Concat(g.about("gateway", w.Gateway, alarm.GatewayCutOff), g.about("volume", v.Name, alarm.FillStalled, alarm.FillStopped))
 		var peers []placement.Peer
 		if c, known := g.copysets[w.Copyset]; known {
 			peers = c.Record.Peers
