@@ -193,3 +193,19 @@ func TestFillAfterSalvageWithStaleSurvivor(t *testing.T) {
 		})
 	}
 }
+
+// TestStaleSurvivorAfterMetadataRestore: a survivor from before a restore in place does not bring the replaced content back.
+func TestStaleSurvivorAfterMetadataRestore(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := &fillRack{newRack(t, "small open", quickDown)}
+		r.backUp()
+		r.set("db", "bbbb")
+		r.run("metadata backup $DIR/before")
+		survivor := r.Chunkservers[2]
+		survivor.Kill()
+		r.run("backup restore db@latest --into db --wait")
+		r.restoreMetadata("before", "db")
+		r.salvageDisks(r.Chunkservers[:2], survivor)
+		r.has("db", "????")
+	})
+}

@@ -104,7 +104,7 @@ func TestFillWithoutSource(t *testing.T) {
 			t.Fatalf("a read of an unfilled block has ended with %v", err)
 		}
 		says(t, r.AwaitAlarm("fill-stalled", time.Minute).GetText(), "Volume new", "db@", "repository r")
-		if out := r.run("cluster status --alarms"); strings.Contains(out, "copyset") {
+		if out := r.try("cluster status").Output; strings.Contains(out, "copyset") {
 			t.Errorf("the status blames a copyset:\n%s", out)
 		}
 		h, err := r.script.Host("new")
@@ -210,6 +210,7 @@ func TestRestoreInPlace(t *testing.T) {
 			t.Fatalf("the volume is %v", v)
 		}
 		r.set("db", ".w")
+		r.refused("backup restore db@latest --into db", "could not be kept", "ashlar volume fill db --wait")
 		says(t, r.try("volume rollback db --to kept --keep-as half").Output, "db@half lacks the blocks")
 		r.has("db", changed)
 		r.run("volume clone db@half half")
@@ -279,5 +280,50 @@ func TestFillWaitsForSpace(t *testing.T) {
 		}
 		r.script.Must("disk chunkserver-1 unfill")
 		r.ends("new", backedUp)
+	})
+}
+
+// TestGatewayCannotReachWorker: the fill advances, but hosts wait. The status says where to look.
+func TestGatewayCannotReachWorker(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newFillRack(t)
+		r.script.Must("cut gateway-1 worker-1")
+		r.run("backup restore db@latest --to new --live")
+		if _, err := r.read("new", 11*fillChunk, 4096, 13*time.Second); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("the read has ended with %v", err)
+		}
+		says(t, r.AwaitAlarm("commands-wait", 2*time.Second).GetRemedy(), "reaches the port of each worker")
+	})
+}
+
+// TestRestoreOfGroupInPlace gives each volume its own backup, in whatever order they are named.
+func TestRestoreOfGroupInPlace(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := &fillRack{newRack(t, "small open")}
+		for name, content := range map[string]string{"db": "a", "log": "b", "other": "w"} {
+			r.create(name)
+			r.set(name, content)
+		}
+		r.run("repository add r $DIR/r --key-file $DIR/key")
+		id := strings.Fields(r.script.Must("ashlar backup create log,db --wait -o json 2>/dev/null | json backup"))
+		r.run("volume rename db renamed")
+		r.run("backup restore %s --into log,renamed --wait", id[len(id)-1])
+		r.has("renamed", "a")
+		r.has("log", "b")
+		r.run("backup restore %s --into log,other --wait", id[len(id)-1])
+		r.has("other", "a")
+	})
+}
+
+// TestGroupCountsAgainstOvercommit clones two volumes, of which only one fits.
+func TestGroupCountsAgainstOvercommit(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks)
+		r.script.Must("wait ashlar volume create a --size 1GiB")
+		r.run("volume create b --size 1GiB")
+		r.run("pool set default --overcommit-max 1")
+		r.run("volume snapshot create a,b@s")
+		r.refused("volume clone a,b@s one,two", "would total more than")
+		r.run("volume clone a@s one")
 	})
 }

@@ -264,8 +264,7 @@ func (a admissionCheck) cloneSource() error {
 }
 
 func errSnapshotInUse(v *VolumeRecord) error {
-	return apierr.New(apierr.Precondition, "a clone, rollback or fill from a snapshot of volume %q is in progress: "+
-		"try again when it has ended (ashlar cluster tasks)", v.Name)
+	return apierr.New(apierr.Precondition, "a clone, rollback or fill from a snapshot of volume %q is in progress: %s", v.Name, snapshots.AwaitUsers)
 }
 
 // held is the state of a volume while an export or a job needs one of its snapshots.

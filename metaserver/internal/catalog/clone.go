@@ -75,7 +75,7 @@ func (c cloneVolumes) BeginRollback(x *metastore.Tx, id layout.VolumeID, s snaps
 	next := c.cat.Access.nextRights(id)
 	next.Clone = s
 	if s.Work.To.Foreign(next.layoutMap()) {
-		if err := c.cat.Fills.makeRoom(next); err != nil {
+		if err := c.cat.Fills.makeRoom(x, next); err != nil {
 			return err
 		}
 	}

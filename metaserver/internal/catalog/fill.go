@@ -234,7 +234,7 @@ func (fs *Fills) Rollback(ctx context.Context, q *snapshots.RollbackRequest) (id
 
 // makeRoom gives a record the chunks and the space for its rollback to a backup or to another volume's snapshot. The caller
 // holds the turn.
-func (fs *Fills) makeRoom(v *VolumeRecord) error {
+func (fs *Fills) makeRoom(x *metastore.Tx, v *VolumeRecord) error {
 	vs, to, size := fs.cat.Volumes, &v.Clone.Work.To, v.Size
 	if v.Move.Running() {
 		return admissionCheck{fs.cat, v, snapshots.OpRollback}.moving()
@@ -243,7 +243,7 @@ func (fs *Fills) makeRoom(v *VolumeRecord) error {
 		v.Size = to.Size
 		err := placement.CheckSize(uint64(to.Size), v.LogicalBlock, v.ChunkSize, v.StripeCount)
 		if err == nil {
-			err = vs.checkOvercommit(v.Pool, to.Size-size)
+			err = vs.provision(x, v.Pool, to.Size-size)
 		}
 		if err == nil {
 			err = vs.extend(v)

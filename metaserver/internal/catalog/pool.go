@@ -34,6 +34,15 @@ func (vs *Volumes) checkOvercommit(pool string, more int64) error {
 		"add chunkservers, or raise the limit (ashlar pool set %s --overcommit-max %.2f)", pool, limit, format.RoundedSize(capacity), names.Shell(pool), needed)
 }
 
+// provision is checkOvercommit for a change that x makes. It also counts the earlier ones in x. The caller holds the turn.
+func (vs *Volumes) provision(x *metastore.Tx, pool string, more int64) error {
+	if vs.provisioning.in != x {
+		vs.provisioning.in, vs.provisioning.bytes = x, map[string]int64{}
+	}
+	vs.provisioning.bytes[pool] += more
+	return vs.checkOvercommit(pool, vs.provisioning.bytes[pool])
+}
+
 // WhileEmpty calls f if a pool has no volume, not even a deleted one. No volume is created until f returns.
 func (vs *Volumes) WhileEmpty(ctx context.Context, pool string, f func() error) error {
 	return vs.cat.w.Update(ctx, func(*metastore.Tx) error {

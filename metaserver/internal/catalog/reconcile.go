@@ -100,6 +100,10 @@ func (r *reconciliation) correct(ctx context.Context, records []*snapshots.Recor
 	if r.moved() {
 		r.next.Clone.Replaced = snapshots.Replacement{} // its ranges are those of the old placement
 	}
+	// After the end of a fill or a flatten, nothing else would tell a salvage that its survivor has missed the replacement.
+	if last, _ := lastRebase(r.states); r.described != nil && last != 0 && r.described.Volume.Clone.Replaced.Number == last {
+		r.next.Clone.Replaced = r.described.Volume.Clone.Replaced
+	}
 	return nil
 }
 

@@ -164,6 +164,11 @@ type Volumes struct {
 	placed atomic.Uint64
 	// written collects the records of the current change if it has a Scope, and is nil otherwise. The turn guards it.
 	written map[layout.VolumeID]*VolumeRecord
+	// provisioning has the size that the last transaction adds to each pool. The turn guards it.
+	provisioning struct {
+		in    *metastore.Tx
+		bytes map[string]int64
+	}
 
 	mu struct {
 		*sync.RWMutex // the Writer's
@@ -415,7 +420,7 @@ func (vs *Volumes) vacant(name, request string) (*VolumeRecord, error) {
 
 // add assigns a new volume its id and, if it has none, an identity, and adds it to x.
 func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
-	if err := vs.checkOvercommit(rec.Pool, rec.Size); err != nil {
+	if err := vs.provision(x, rec.Pool, rec.Size); err != nil {
 		return err
 	}
 	if rec.ID == 0 || !rec.Reserved() { // otherwise it has that of its hold

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -83,12 +84,40 @@ func (m *Manager) InPlace(q *Request, rollback *snapshots.RollbackRequest) error
 	if err != nil {
 		return err
 	}
+	names = m.pair(q.Backups, names)
 	for i, b := range q.Backups {
 		rollback.Volumes = append(rollback.Volumes, snapshots.RollbackVolume{Name: names[i], Backup: origins[i], LogicalBlock: b.GetLogicalBlock()})
 	}
 	checkStart := rollback.CheckForeign
 	rollback.CheckForeign = func(to *snapshots.Origin) error { return cmp.Or(checkStart(to), checkKept()) }
 	return nil
+}
+
+// pair orders the names of existing volumes like the backups that they get. A volume whose own backup is among them gets that one,
+// by its identity or else by its name. The others follow in order.
+func (m *Manager) pair(selected []*metav1.VolumeBackup, names []string) []string {
+	m.w.RLock()
+	defer m.w.RUnlock()
+	paired, left := make([]string, len(selected)), slices.Clone(names)
+	for _, matches := range []func(*metav1.VolumeBackup, *catalog.VolumeRecord) bool{
+		func(b *metav1.VolumeBackup, v *catalog.VolumeRecord) bool {
+			return v != nil && backups.Family(v) == b.GetRef().GetFamily()
+		},
+		func(b *metav1.VolumeBackup, v *catalog.VolumeRecord) bool { return v != nil && v.Name == b.GetVolume() },
+		func(*metav1.VolumeBackup, *catalog.VolumeRecord) bool { return true },
+	} {
+		for i, b := range selected {
+			k := slices.IndexFunc(left, func(name string) bool {
+				v, _ := m.volumes.Named(name) // the rollback reports a missing volume
+				return matches(b, v)
+			})
+			if paired[i] == "" && k >= 0 {
+				paired[i] = left[k]
+				left = slices.Delete(left, k, k+1)
+			}
+		}
+	}
+	return paired
 }
 
 // LiveWarnings returns what a user should know about a live restore from some volumes of a backup.

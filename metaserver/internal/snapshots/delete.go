@@ -28,6 +28,9 @@ const (
 	roundsMax = 8
 )
 
+// AwaitUsers is the remedy for a snapshot that a clone, a rollback or a fill needs.
+const AwaitUsers = "wait for it (ashlar cluster tasks), or purge its volume if that was deleted meanwhile (ashlar volume list --deleted)"
+
 // Delete deletes the named snapshot of all given volumes, or of none. It waits briefly, and returns the copysets that
 // have not been notified yet. It rejects a snapshot that an export holds.
 func (s *Snapshots) Delete(ctx context.Context, volumes []string, name string) ([]layout.CopysetID, error) {
@@ -49,7 +52,7 @@ func (s *Snapshots) remove(ctx context.Context, volumes []string, name string, f
 				return err
 			}
 			if s.o.Volumes.Awaited(r.Base()) {
-				return apierr.New(apierr.Precondition, "a clone, rollback or fill from %s@%s is in progress: try again when it has ended (ashlar cluster tasks)", v.Name, name)
+				return apierr.New(apierr.Precondition, "a clone, rollback or fill from %s@%s is in progress: %s", v.Name, name, AwaitUsers)
 			}
 			if err := s.Holds.checkUnheld(v, r); err != nil && !force {
 				return err

@@ -59,7 +59,7 @@ func (c *Clones) plan(q *RollbackRequest) ([]plannedRollback, error) {
 			err = q.CheckForeign(&to)
 		}
 		if err == nil {
-			err = c.admitRollback(v)
+			err = c.admitRollback(v, &to)
 		}
 		if err != nil {
 			return nil, err
@@ -88,13 +88,16 @@ func (c *Clones) plan(q *RollbackRequest) ([]plannedRollback, error) {
 }
 
 // admitRollback returns an error if the state of a volume forbids its rollback.
-func (c *Clones) admitRollback(v *CloneVolume) error {
+func (c *Clones) admitRollback(v *CloneVolume, to *Origin) error {
 	if err := c.o.Volumes.Admit(v.Map.Volume, OpRollback); err != nil {
 		return err
 	}
 	switch {
 	case v.Work.Kind == WorkEndFill:
 		return apierr.New(apierr.Precondition, "the fill of volume %q is just ending: try again in a moment", v.Name)
+	case v.Filling() && to.Foreign(v.Map): // its own snapshots are from before the fill, so they undo it
+		return apierr.New(apierr.Precondition, "volume %q is being filled, so its present content could not be kept: wait for that "+
+			"(ashlar volume fill %[1]s --wait), or first roll it back to one of its own snapshots", v.Name)
 	case len(v.Origin.Bases) >= undoDepthMax:
 		return apierr.New(apierr.Exhausted, "volume %q inherits through %d snapshots, so this rollback could not be undone: "+
 			"flatten the volume first (ashlar volume flatten %[1]s --wait)", v.Name, len(v.Origin.Bases))
