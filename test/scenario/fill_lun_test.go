@@ -98,3 +98,15 @@ func TestHangingSANDelaysNoOtherFill(t *testing.T) {
 		must(t, err)
 	})
 }
+
+// TestFirstFillSurvivesMetadataRestore moves a LUN into a cluster that has never had a snapshot.
+func TestFirstFillSurvivesMetadataRestore(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newMigration(t)
+		r.run("metadata backup $DIR/before")
+		r.run("volume create new --from %s", oldLUN)
+		r.set("new", "w")
+		r.restoreMetadata("before", "new")
+		r.ends("new", "w"+backedUp[1:])
+	})
+}

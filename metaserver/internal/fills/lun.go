@@ -83,7 +83,7 @@ func (m *Manager) askWorker(ctx context.Context, call sanCall, address string, a
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close()
+	defer func() { _ = conn.Close() }() // the call has ended
 	return call(workerv1.NewSanClient(conn), ctx, access)
 }
 

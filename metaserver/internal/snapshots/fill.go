@@ -119,6 +119,7 @@ func (c *Clones) Await(ctx context.Context, ids []layout.VolumeID, call string) 
 
 // NewFill returns the state of a new volume with one range, which is filled from an origin.
 func (c *Clones) NewFill(x *metastore.Tx, from Origin, call string) CloneState {
+	c.o.Snapshots.RaiseNextCut(x, firstNumber+1) // a fill can be the first to need a number, and that one means none
 	from.Number = c.o.Snapshots.Number(x)
 	from.Ranges = 1
 	return CloneState{Request: call, Work: Work{Kind: WorkClone, StartedUnixMs: c.o.Now().UnixMilli(), To: from}}
