@@ -47,6 +47,7 @@ var (
 	etcdQuotaDesc    = desc("etcd_quota_bytes", "Database size at which an etcd member rejects changes.", "member")
 	etcdAnswersDesc  = desc("etcd_answers", "1 if an etcd member responds.", "member")
 	etcdFullDesc     = desc("etcd_full", "1 while etcd rejects all changes because a member has reached its quota.")
+	tokenEndDesc     = desc("token_end_timestamp_seconds", "When the next token of a user expires; 0 if none will.")
 	differDesc       = desc("copysets_differing", "Copysets whose replicas differed in the last comparison.")
 	differencesDesc  = desc("replica_differences_total", "Times that the replicas of a copyset began to differ since this metaserver became active.")
 )
@@ -59,7 +60,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		activeDesc, alarmsDesc, revisionDesc, chunkserversDesc, gatewaysDesc, copysetsDesc, operationsDesc, volumesDesc, deletedDesc, pendingDesc,
-		attachmentsDesc, initiatorsDesc, capacityDesc, usedDesc, differDesc, differencesDesc,
+		attachmentsDesc, initiatorsDesc, capacityDesc, usedDesc, differDesc, differencesDesc, tokenEndDesc,
 		oneCopyDesc, poolReplicasDesc, taskDoneDesc, taskTotalDesc, taskRateDesc, taskLeftDesc,
 		usableFreeDesc, usableSizeDesc, provisionedDesc, growthDesc,
 		etcdSizeDesc, etcdInUseDesc, etcdQuotaDesc, etcdAnswersDesc, etcdFullDesc,
@@ -138,6 +139,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(attachmentsDesc, float64(attachments))
 	gauge(initiatorsDesc, float64(initiators))
 
+	gauge(tokenEndDesc, float64(t.Credentials.Users.NextExpiry())/1000) // without the user's name, because anyone can read metrics
 	gauge(differDesc, float64(differing))
 	ch <- prometheus.MustNewConstMetric(differencesDesc, prometheus.CounterValue, float64(t.Topology.Copysets.Differences()))
 }

@@ -21,7 +21,7 @@ import (
 func (t *term) openCredentials(ctx context.Context, store *metastore.Store, sealer *seal.Sealer) (err error) {
 	id, cluster := t.s.o.Identity, t.topology.Cluster()
 	t.credentials, err = auth.Open(ctx, auth.Options{
-		Store: store, Log: t.s.log, Sealer: sealer, Cluster: cluster, Changed: t.trusted, CertificateEnd: id.Expires,
+		Store: store, Log: t.s.log, Sealer: sealer, Level: store.Level(), Cluster: cluster, Changed: t.trusted, CertificateEnd: id.Expires,
 		Needed: t.etcdMembers.Has, Release: t.topology.Release, Now: id.Now, Local: func() string { return id.Machine().ID },
 		NeededKnown: t.etcdMembers.Known, HasMajorities: t.topology.HasMajorities,
 		HasEtcd: func(machine string) bool { return len(t.s.etcd.On(machine)) > 0 },

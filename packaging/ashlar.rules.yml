@@ -962,6 +962,22 @@ groups:
         annotations:
           summary: "The certificate authority expires soon"
           description: "Replace the certificate authority (ashlar cluster rotate-ca). Run ashlar cluster status for the details."
+      - alert: AshlarTokenEnds
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"token-ends\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: token-ends, severity: warning}
+        annotations:
+          summary: "A user's token expires soon"
+          description: "If the user still needs access, extend it (ashlar user set USER --expires 90d), or issue a new token (ashlar user rotate USER). If not, remove the user (ashlar user remove USER). Run ashlar cluster status for the details."
+      - alert: AshlarTokenEnded
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"token-ended\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: token-ended, severity: warning}
+        annotations:
+          summary: "A user's token has expired"
+          description: "If the user still needs access, extend it (ashlar user set USER --expires 90d), or issue a new token (ashlar user rotate USER). If not, remove the user (ashlar user remove USER). Run ashlar cluster status for the details."
       - alert: AshlarRecoveryKeyOutdated
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"recovery-key-outdated\"}) > 0"
         for: 2m

@@ -15,7 +15,7 @@ var exampleValues = map[string]any{
 	"job":    "7",
 	"backup": "20260101-000000-abcd", "channel": "chat", "chunkserver": 3, "chunkservers": "1,2", "copyset": 7, "count": 3,
 	"dir": "/srv/disk 1", "gateway": "g1", "machine": "m1", "name": "meta-1", "peer": 12, "pool": "fast", "repository": "offsite",
-	"device": "/dev/sdb", "serial": "S3Z9NB0K", "size": "2048KiB", "volume": "db", "volumes": "db,log",
+	"device": "/dev/sdb", "serial": "S3Z9NB0K", "size": "2048KiB", "volume": "db", "volumes": "db,log", "user": "anna",
 }
 
 var placeholder = regexp.MustCompile(`^[A-Z]+$`)

@@ -124,6 +124,8 @@ var effects = map[string]string{
 	"certificate-ended":       "A closed cluster refuses the machine's daemons.",
 	"recovery-key-outdated":   "If all system disks are lost, the CHAP secrets, passwords and other secrets in newer metadata backups are lost too.",
 	"lost-secrets-accepted":   "The metaserver may become active with a wrong seal key. Hosts whose CHAP secrets it cannot decrypt are refused.",
+	"token-ends":              "None until it expires.",
+	"token-ended":             "The user's commands, scripts and drivers are refused. Hosts keep their volumes.",
 	"authority-expires":       "None until it expires.",
 	"standby-uncertified":     "The embedded etcd refuses it. With another etcd, it adds the role to its machine's certificate if it takes over.",
 	"no-metaserver":           "Administration waits, and no other alarm is raised. I/O stops too if most replicas of a volume are down.",

@@ -29,6 +29,8 @@ func (a Alarm) Subject() string {
 		return a.fill("volume {volumes}")
 	case RepositoryUnreachable, RepositoryUnclaimed, WorkerStalled, BackupDamaged:
 		return a.fill("repository {repository}")
+	case TokenEnds, TokenEnded:
+		return a.fill("user {user}")
 	case ChannelFailing:
 		return a.fill("channel {channel}")
 	}

@@ -741,6 +741,14 @@ var (
 		ID: "authority-expires", Severity: Warning, Title: "The certificate authority expires soon",
 		Text: "The certificate authority is valid only until {time}.",
 	}, action.Format("Replace the certificate authority (%s).", action.RotateCA))
+	TokenEnds = row(Kind{
+		ID: "token-ends", Severity: Warning, Title: "A user's token expires soon",
+		Text: "The token and the password of user {user} expire on {time}.",
+	}, tokenRemedy()...)
+	TokenEnded = row(Kind{
+		ID: "token-ended", Severity: Warning, Title: "A user's token has expired",
+		Text: "The token and the password of user {user} expired on {time}.",
+	}, tokenRemedy()...)
 	RecoveryKeyOutdated = row(Kind{
 		ID: "recovery-key-outdated", Severity: Warning, Title: "The recovery key file must be saved again",
 		Text: "The seal key was replaced, and no recovery key file has been verified since.",
@@ -775,3 +783,12 @@ var (
 		Metric: "time() - (ashlar_chunkserver_scrub_last_pass_timestamp_seconds > 0) > 14 * 86400",
 	}, action.Words("Raise scrub.rate-max-bytes, or check the log on the disk's machine."))
 )
+
+// tokenRemedy is the remedy for a token that expires.
+func tokenRemedy() []action.Text {
+	return []action.Text{
+		action.Format("If the user still needs access, extend it (%s), or issue a new token (%s).",
+			action.UserExtend.If(action.Checked), action.UserRotate.If(action.Otherwise)),
+		action.Format("If not, remove the user (%s).", action.UserRemove.If(action.Otherwise)),
+	}
+}

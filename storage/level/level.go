@@ -7,12 +7,13 @@
 //     after their removal, whether the encryption of volume data was declined, and which volumes are reserved
 //   - on data disks: the revoked credentials, and the list of reserved volumes
 //   - in the metadata and in copysets: fills, and the identities of LUNs from another SAN
+//   - in the metadata: the former tokens of a user, and the ids of tokens that have lost rights
 //   - in repositories: owner records, and their keys, sealed for the recovery key
 //
 // These are written at level 8 too, because the previous release ignores them:
 //
 //   - in the metadata and in repositories: the numbers that order backups
-//   - in the metadata: the uptime, jumps of the clock, expired tokens, and the end of the grace period after a restore
+//   - in the metadata: the uptime, jumps of the clock, expired and renewed tokens, and the end of the grace period after a restore
 //   - in the metadata: which volumes are older than a default schedule, and when a volume with backups was deleted
 //   - in the built-in etcd: the counts of its members' contacts
 //
@@ -40,6 +41,8 @@ const (
 	ReservedSpace Level = 9
 	// Fills is the level from which every daemon knows unfilled blocks, and bases from other volumes after a rollback.
 	Fills Level = 9
+	// TokenChanges is the level from which every metaserver knows the former tokens of a user, and tokens that have lost rights.
+	TokenChanges Level = 9
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Safeguards
 )

@@ -275,6 +275,8 @@ var methods = map[string]Right{
 	metav1.Trust_InviteMachine_FullMethodName:     keys,
 	metav1.Trust_RemoveMachine_FullMethodName:     keys,
 	metav1.Trust_CreateUser_FullMethodName:        keys,
+	metav1.Trust_SetUser_FullMethodName:           keys,
+	metav1.Trust_RotateToken_FullMethodName:       keys,
 	metav1.Trust_SetQuota_FullMethodName:          keys,
 	metav1.Trust_ListUsers_FullMethodName:         keys,
 	metav1.Trust_RemoveUser_FullMethodName:        keys,

@@ -103,7 +103,7 @@ func (f *fleet) strangers() []stranger {
 		{name: "removed", id: f.open("removed", trust.Metaserver), told: "was removed"},
 		{name: "gateway", id: gateway, machine: gateway.Machine(), told: "has [gateway]"},
 		{name: "chunkserver", id: chunkserver, machine: chunkserver.Machine(), told: "has [chunkserver]"},
-		{name: "ended token", id: trust.User(ended), told: "ashlar user create ended"},
+		{name: "ended token", id: trust.User(ended), told: "ashlar user set ended"},
 		{name: "removed user", id: trust.User(gone), told: "unknown token"},
 		{name: "viewer", id: trust.User(user(f.user("viewer", "viewer"))), rank: trust.Viewer, told: "role viewer"},
 		{name: "operator", id: trust.User(user(f.user("operator", "operator"))), rank: trust.Operator, told: "role operator"},

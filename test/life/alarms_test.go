@@ -40,6 +40,9 @@ func (l *life) unsettled(times ...time.Time) bool { return latest(times...).Afte
 func (l *life) explains(a *metav1.Alarm) bool {
 	daemons, lost := l.subjects(a)
 	switch a.GetId() {
+	case "token-ends", "token-ended": // a clock that is ahead ends other tokens too
+		return l.counts["expire-token"] > 0
+
 	// Daemons and the network.
 	case "chunkserver-down", "gateway-down", "machine-down":
 		return lost || slices.ContainsFunc(daemons, l.hadTrouble) || recent(l.obscured)

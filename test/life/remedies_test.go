@@ -268,7 +268,11 @@ func (l *life) applies(action *metav1.Action) bool {
 			return l.areLost(action.GetArguments()[0])
 		}
 		return action.GetCommand() == "cluster salvage" && l.areLost(action.GetArguments()[len(action.GetArguments())-1])
-	case "otherwise": // a metadata restore has undone a salvage, and no chunkserver has an error to fix instead
+	case "otherwise":
+		if action.GetCommand() == "user remove" { // nobody needs a token that has expired
+			return true
+		}
+		// A metadata restore has undone a salvage, and no chunkserver has an error to fix instead.
 		repairable := func(s *testcluster.Chunkserver) bool { return !l.works(s.Daemon) && !l.hasEmptyDisk(s.Daemon) }
 		return action.GetCommand() == "cluster salvage" && l.restored && l.salvaged && !slices.ContainsFunc(l.cluster.Chunkservers, repairable)
 	}

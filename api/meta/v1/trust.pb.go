@@ -1889,9 +1889,11 @@ type User struct {
 	// quota is as in CreateUserRequest.
 	Quota uint64 `protobuf:"varint,341,opt,name=quota,proto3" json:"quota,omitempty"`
 	// provisioned is the total size of the volumes that count against the quota, in bytes.
-	Provisioned   uint64 `protobuf:"varint,342,opt,name=provisioned,proto3" json:"provisioned,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Provisioned uint64 `protobuf:"varint,342,opt,name=provisioned,proto3" json:"provisioned,omitempty"`
+	// overlap_ends_unix_ms is when the last of the user's former tokens expires, or 0 if there is none.
+	OverlapEndsUnixMs int64 `protobuf:"varint,343,opt,name=overlap_ends_unix_ms,json=overlapEndsUnixMs,proto3" json:"overlap_ends_unix_ms,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
@@ -1983,6 +1985,13 @@ func (x *User) GetQuota() uint64 {
 func (x *User) GetProvisioned() uint64 {
 	if x != nil {
 		return x.Provisioned
+	}
+	return 0
+}
+
+func (x *User) GetOverlapEndsUnixMs() int64 {
+	if x != nil {
+		return x.OverlapEndsUnixMs
 	}
 	return 0
 }
@@ -2086,6 +2095,260 @@ func (x *CreateUserRequest) GetExisting() bool {
 	return false
 }
 
+// SetUserRequest leaves unchanged what it does not have.
+type SetUserRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the name of the user.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// role is viewer, operator or admin.
+	Role *string `protobuf:"bytes,2,opt,name=role,proto3,oneof" json:"role,omitempty"`
+	// valid_seconds is the time from now until the user expires. 0 means never.
+	ValidSeconds *uint64 `protobuf:"varint,3,opt,name=valid_seconds,json=validSeconds,proto3,oneof" json:"valid_seconds,omitempty"`
+	// quota is as in CreateUserRequest. 0 removes it.
+	Quota *uint64 `protobuf:"varint,4,opt,name=quota,proto3,oneof" json:"quota,omitempty"`
+	// end_overlap revokes the tokens that RotateToken has replaced.
+	EndOverlap    bool `protobuf:"varint,5,opt,name=end_overlap,json=endOverlap,proto3" json:"end_overlap,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetUserRequest) Reset() {
+	*x = SetUserRequest{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetUserRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetUserRequest) ProtoMessage() {}
+
+func (x *SetUserRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetUserRequest.ProtoReflect.Descriptor instead.
+func (*SetUserRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *SetUserRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetUserRequest) GetRole() string {
+	if x != nil && x.Role != nil {
+		return *x.Role
+	}
+	return ""
+}
+
+func (x *SetUserRequest) GetValidSeconds() uint64 {
+	if x != nil && x.ValidSeconds != nil {
+		return *x.ValidSeconds
+	}
+	return 0
+}
+
+func (x *SetUserRequest) GetQuota() uint64 {
+	if x != nil && x.Quota != nil {
+		return *x.Quota
+	}
+	return 0
+}
+
+func (x *SetUserRequest) GetEndOverlap() bool {
+	if x != nil {
+		return x.EndOverlap
+	}
+	return false
+}
+
+type SetUserReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// user is the user after the call.
+	User *User `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// changed is false if the user already was as requested.
+	Changed       bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetUserReply) Reset() {
+	*x = SetUserReply{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetUserReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetUserReply) ProtoMessage() {}
+
+func (x *SetUserReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetUserReply.ProtoReflect.Descriptor instead.
+func (*SetUserReply) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *SetUserReply) GetUser() *User {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *SetUserReply) GetChanged() bool {
+	if x != nil {
+		return x.Changed
+	}
+	return false
+}
+
+type RotateTokenRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the name of the user.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// overlap_seconds is how long the present token stays valid, at most until its own expiry. 0 revokes it now.
+	OverlapSeconds uint64 `protobuf:"varint,2,opt,name=overlap_seconds,json=overlapSeconds,proto3" json:"overlap_seconds,omitempty"`
+	// valid_seconds is the lifetime of the new token. 0 means that it never expires. If it is absent, the new token gets the
+	// lifetime that the present one was given.
+	ValidSeconds  *uint64 `protobuf:"varint,3,opt,name=valid_seconds,json=validSeconds,proto3,oneof" json:"valid_seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotateTokenRequest) Reset() {
+	*x = RotateTokenRequest{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotateTokenRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotateTokenRequest) ProtoMessage() {}
+
+func (x *RotateTokenRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotateTokenRequest.ProtoReflect.Descriptor instead.
+func (*RotateTokenRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *RotateTokenRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RotateTokenRequest) GetOverlapSeconds() uint64 {
+	if x != nil {
+		return x.OverlapSeconds
+	}
+	return 0
+}
+
+func (x *RotateTokenRequest) GetValidSeconds() uint64 {
+	if x != nil && x.ValidSeconds != nil {
+		return *x.ValidSeconds
+	}
+	return 0
+}
+
+type RotateTokenReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// invitation is the new token, for "ashlar context add".
+	Invitation string `protobuf:"bytes,1,opt,name=invitation,proto3" json:"invitation,omitempty"`
+	// user is the user after the call.
+	User          *User `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotateTokenReply) Reset() {
+	*x = RotateTokenReply{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotateTokenReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotateTokenReply) ProtoMessage() {}
+
+func (x *RotateTokenReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotateTokenReply.ProtoReflect.Descriptor instead.
+func (*RotateTokenReply) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *RotateTokenReply) GetInvitation() string {
+	if x != nil {
+		return x.Invitation
+	}
+	return ""
+}
+
+func (x *RotateTokenReply) GetUser() *User {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
 type SetQuotaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is the name of the user.
@@ -2098,7 +2361,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2373,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2386,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{28}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -2148,7 +2411,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2160,7 +2423,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2173,7 +2436,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{29}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{33}
 }
 
 type ListUsersReply struct {
@@ -2188,7 +2451,7 @@ type ListUsersReply struct {
 
 func (x *ListUsersReply) Reset() {
 	*x = ListUsersReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2200,7 +2463,7 @@ func (x *ListUsersReply) String() string {
 func (*ListUsersReply) ProtoMessage() {}
 
 func (x *ListUsersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2213,7 +2476,7 @@ func (x *ListUsersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersReply.ProtoReflect.Descriptor instead.
 func (*ListUsersReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{30}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ListUsersReply) GetUsers() []*User {
@@ -2235,8 +2498,8 @@ type RestoredUsers struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// kept are the users whose tokens from the backup are valid.
 	Kept []string `protobuf:"bytes,1,rep,name=kept,proto3" json:"kept,omitempty"`
-	// removed are the users that the restore removed, because they had been removed or given a new token after the
-	// backup.
+	// removed are the users that the restore removed, because they had been removed, restricted or given a new token after
+	// the backup.
 	Removed []string `protobuf:"bytes,2,rep,name=removed,proto3" json:"removed,omitempty"`
 	// passwords_removed are the users who now have no password, because it had been changed after the backup.
 	PasswordsRemoved []string `protobuf:"bytes,3,rep,name=passwords_removed,json=passwordsRemoved,proto3" json:"passwords_removed,omitempty"`
@@ -2246,7 +2509,7 @@ type RestoredUsers struct {
 
 func (x *RestoredUsers) Reset() {
 	*x = RestoredUsers{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2258,7 +2521,7 @@ func (x *RestoredUsers) String() string {
 func (*RestoredUsers) ProtoMessage() {}
 
 func (x *RestoredUsers) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2271,7 +2534,7 @@ func (x *RestoredUsers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredUsers.ProtoReflect.Descriptor instead.
 func (*RestoredUsers) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{31}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RestoredUsers) GetKept() []string {
@@ -2305,7 +2568,7 @@ type RemoveUserRequest struct {
 
 func (x *RemoveUserRequest) Reset() {
 	*x = RemoveUserRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2317,7 +2580,7 @@ func (x *RemoveUserRequest) String() string {
 func (*RemoveUserRequest) ProtoMessage() {}
 
 func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2330,7 +2593,7 @@ func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUserRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{32}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RemoveUserRequest) GetName() string {
@@ -2348,7 +2611,7 @@ type RemoveUserReply struct {
 
 func (x *RemoveUserReply) Reset() {
 	*x = RemoveUserReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2360,7 +2623,7 @@ func (x *RemoveUserReply) String() string {
 func (*RemoveUserReply) ProtoMessage() {}
 
 func (x *RemoveUserReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2373,7 +2636,7 @@ func (x *RemoveUserReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserReply.ProtoReflect.Descriptor instead.
 func (*RemoveUserReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{33}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{37}
 }
 
 type SetPasswordRequest struct {
@@ -2391,7 +2654,7 @@ type SetPasswordRequest struct {
 
 func (x *SetPasswordRequest) Reset() {
 	*x = SetPasswordRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2403,7 +2666,7 @@ func (x *SetPasswordRequest) String() string {
 func (*SetPasswordRequest) ProtoMessage() {}
 
 func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2416,7 +2679,7 @@ func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPasswordRequest.ProtoReflect.Descriptor instead.
 func (*SetPasswordRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{34}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SetPasswordRequest) GetName() string {
@@ -2448,7 +2711,7 @@ type SetPasswordReply struct {
 
 func (x *SetPasswordReply) Reset() {
 	*x = SetPasswordReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2723,7 @@ func (x *SetPasswordReply) String() string {
 func (*SetPasswordReply) ProtoMessage() {}
 
 func (x *SetPasswordReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2736,7 @@ func (x *SetPasswordReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPasswordReply.ProtoReflect.Descriptor instead.
 func (*SetPasswordReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{35}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{39}
 }
 
 type SignInRequest struct {
@@ -2488,7 +2751,7 @@ type SignInRequest struct {
 
 func (x *SignInRequest) Reset() {
 	*x = SignInRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[36]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2500,7 +2763,7 @@ func (x *SignInRequest) String() string {
 func (*SignInRequest) ProtoMessage() {}
 
 func (x *SignInRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[36]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2513,7 +2776,7 @@ func (x *SignInRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignInRequest.ProtoReflect.Descriptor instead.
 func (*SignInRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{36}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SignInRequest) GetName() string {
@@ -2547,7 +2810,7 @@ type SignInReply struct {
 
 func (x *SignInReply) Reset() {
 	*x = SignInReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[37]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2559,7 +2822,7 @@ func (x *SignInReply) String() string {
 func (*SignInReply) ProtoMessage() {}
 
 func (x *SignInReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[37]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2572,7 +2835,7 @@ func (x *SignInReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignInReply.ProtoReflect.Descriptor instead.
 func (*SignInReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{37}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SignInReply) GetSecret() string {
@@ -2597,7 +2860,7 @@ type SignOutRequest struct {
 
 func (x *SignOutRequest) Reset() {
 	*x = SignOutRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[38]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2609,7 +2872,7 @@ func (x *SignOutRequest) String() string {
 func (*SignOutRequest) ProtoMessage() {}
 
 func (x *SignOutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[38]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2622,7 +2885,7 @@ func (x *SignOutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOutRequest.ProtoReflect.Descriptor instead.
 func (*SignOutRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{38}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{42}
 }
 
 type SignOutReply struct {
@@ -2633,7 +2896,7 @@ type SignOutReply struct {
 
 func (x *SignOutReply) Reset() {
 	*x = SignOutReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[39]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2645,7 +2908,7 @@ func (x *SignOutReply) String() string {
 func (*SignOutReply) ProtoMessage() {}
 
 func (x *SignOutReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[39]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2658,7 +2921,7 @@ func (x *SignOutReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOutReply.ProtoReflect.Descriptor instead.
 func (*SignOutReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{39}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{43}
 }
 
 type ShowCallerRequest struct {
@@ -2669,7 +2932,7 @@ type ShowCallerRequest struct {
 
 func (x *ShowCallerRequest) Reset() {
 	*x = ShowCallerRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[40]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2681,7 +2944,7 @@ func (x *ShowCallerRequest) String() string {
 func (*ShowCallerRequest) ProtoMessage() {}
 
 func (x *ShowCallerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[40]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2694,7 +2957,7 @@ func (x *ShowCallerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowCallerRequest.ProtoReflect.Descriptor instead.
 func (*ShowCallerRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{40}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{44}
 }
 
 type ListAuditRequest struct {
@@ -2712,7 +2975,7 @@ type ListAuditRequest struct {
 
 func (x *ListAuditRequest) Reset() {
 	*x = ListAuditRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[41]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2724,7 +2987,7 @@ func (x *ListAuditRequest) String() string {
 func (*ListAuditRequest) ProtoMessage() {}
 
 func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[41]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2737,7 +3000,7 @@ func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{41}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListAuditRequest) GetLimit() uint32 {
@@ -2780,7 +3043,7 @@ type ListAuditReply struct {
 
 func (x *ListAuditReply) Reset() {
 	*x = ListAuditReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[42]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2792,7 +3055,7 @@ func (x *ListAuditReply) String() string {
 func (*ListAuditReply) ProtoMessage() {}
 
 func (x *ListAuditReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[42]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2805,7 +3068,7 @@ func (x *ListAuditReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditReply.ProtoReflect.Descriptor instead.
 func (*ListAuditReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{42}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListAuditReply) GetEntries() []*AuditEntry {
@@ -2840,7 +3103,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[43]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2852,7 +3115,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[43]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2865,7 +3128,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{43}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AuditEntry) GetNumber() uint64 {
@@ -2918,7 +3181,7 @@ type CheckRebootRequest struct {
 
 func (x *CheckRebootRequest) Reset() {
 	*x = CheckRebootRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[44]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2930,7 +3193,7 @@ func (x *CheckRebootRequest) String() string {
 func (*CheckRebootRequest) ProtoMessage() {}
 
 func (x *CheckRebootRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[44]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2943,7 +3206,7 @@ func (x *CheckRebootRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRebootRequest.ProtoReflect.Descriptor instead.
 func (*CheckRebootRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{44}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{48}
 }
 
 type CheckRebootReply struct {
@@ -2961,7 +3224,7 @@ type CheckRebootReply struct {
 
 func (x *CheckRebootReply) Reset() {
 	*x = CheckRebootReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[45]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2973,7 +3236,7 @@ func (x *CheckRebootReply) String() string {
 func (*CheckRebootReply) ProtoMessage() {}
 
 func (x *CheckRebootReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[45]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2986,7 +3249,7 @@ func (x *CheckRebootReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRebootReply.ProtoReflect.Descriptor instead.
 func (*CheckRebootReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{45}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CheckRebootReply) GetCatchUp() string {
@@ -3157,7 +3420,7 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\n" +
 	"_confirmed\".\n" +
 	"\x12RemoveMachineReply\x12\x18\n" +
-	"\aerasing\x18\x01 \x03(\x04R\aerasing\"\x9f\x02\n" +
+	"\aerasing\x18\x01 \x03(\x04R\aerasing\"\xd1\x02\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12&\n" +
@@ -3167,7 +3430,8 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x10password_exposed\x18\x06 \x01(\bR\x0fpasswordExposed\x12\x17\n" +
 	"\x06prefix\x18\xd4\x02 \x01(\tR\x06prefix\x12\x15\n" +
 	"\x05quota\x18\xd5\x02 \x01(\x04R\x05quota\x12!\n" +
-	"\vprovisioned\x18\xd6\x02 \x01(\x04R\vprovisioned\"\xc7\x01\n" +
+	"\vprovisioned\x18\xd6\x02 \x01(\x04R\vprovisioned\x120\n" +
+	"\x14overlap_ends_unix_ms\x18\xd7\x02 \x01(\x03R\x11overlapEndsUnixMs\"\xc7\x01\n" +
 	"\x11CreateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12#\n" +
@@ -3175,7 +3439,30 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\areplace\x18\x04 \x01(\bR\areplace\x12\x17\n" +
 	"\x06prefix\x18\xd4\x02 \x01(\tR\x06prefix\x12\x15\n" +
 	"\x05quota\x18\xd5\x02 \x01(\x04R\x05quota\x12\x1b\n" +
-	"\bexisting\x18\xd6\x02 \x01(\bR\bexisting\";\n" +
+	"\bexisting\x18\xd6\x02 \x01(\bR\bexisting\"\xc8\x01\n" +
+	"\x0eSetUserRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
+	"\x04role\x18\x02 \x01(\tH\x00R\x04role\x88\x01\x01\x12(\n" +
+	"\rvalid_seconds\x18\x03 \x01(\x04H\x01R\fvalidSeconds\x88\x01\x01\x12\x19\n" +
+	"\x05quota\x18\x04 \x01(\x04H\x02R\x05quota\x88\x01\x01\x12\x1f\n" +
+	"\vend_overlap\x18\x05 \x01(\bR\n" +
+	"endOverlapB\a\n" +
+	"\x05_roleB\x10\n" +
+	"\x0e_valid_secondsB\b\n" +
+	"\x06_quota\"R\n" +
+	"\fSetUserReply\x12(\n" +
+	"\x04user\x18\x01 \x01(\v2\x14.ashlar.meta.v1.UserR\x04user\x12\x18\n" +
+	"\achanged\x18\x02 \x01(\bR\achanged\"\x8d\x01\n" +
+	"\x12RotateTokenRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12'\n" +
+	"\x0foverlap_seconds\x18\x02 \x01(\x04R\x0eoverlapSeconds\x12(\n" +
+	"\rvalid_seconds\x18\x03 \x01(\x04H\x00R\fvalidSeconds\x88\x01\x01B\x10\n" +
+	"\x0e_valid_seconds\"\\\n" +
+	"\x10RotateTokenReply\x12\x1e\n" +
+	"\n" +
+	"invitation\x18\x01 \x01(\tR\n" +
+	"invitation\x12(\n" +
+	"\x04user\x18\x02 \x01(\v2\x14.ashlar.meta.v1.UserR\x04user\";\n" +
 	"\x0fSetQuotaRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05quota\x18\x02 \x01(\x04R\x05quota\"\x12\n" +
@@ -3230,7 +3517,7 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x06Access\x12\x0f\n" +
 	"\vACCESS_OPEN\x10\x00\x12\x10\n" +
 	"\fACCESS_MIXED\x10\x01\x12\x11\n" +
-	"\rACCESS_CLOSED\x10\x022\x80\x13\n" +
+	"\rACCESS_CLOSED\x10\x022\x9e\x14\n" +
 	"\x05Trust\x12>\n" +
 	"\x04Init\x12\x1b.ashlar.meta.v1.InitRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12>\n" +
 	"\x04Join\x12\x1b.ashlar.meta.v1.JoinRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12M\n" +
@@ -3254,7 +3541,9 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\fListMachines\x12#.ashlar.meta.v1.ListMachinesRequest\x1a!.ashlar.meta.v1.ListMachinesReply\x12Y\n" +
 	"\rRemoveMachine\x12$.ashlar.meta.v1.RemoveMachineRequest\x1a\".ashlar.meta.v1.RemoveMachineReply\x12L\n" +
 	"\n" +
-	"CreateUser\x12!.ashlar.meta.v1.CreateUserRequest\x1a\x1b.ashlar.meta.v1.InviteReply\x12A\n" +
+	"CreateUser\x12!.ashlar.meta.v1.CreateUserRequest\x1a\x1b.ashlar.meta.v1.InviteReply\x12G\n" +
+	"\aSetUser\x12\x1e.ashlar.meta.v1.SetUserRequest\x1a\x1c.ashlar.meta.v1.SetUserReply\x12S\n" +
+	"\vRotateToken\x12\".ashlar.meta.v1.RotateTokenRequest\x1a .ashlar.meta.v1.RotateTokenReply\x12A\n" +
 	"\bSetQuota\x12\x1f.ashlar.meta.v1.SetQuotaRequest\x1a\x14.ashlar.meta.v1.User\x12M\n" +
 	"\tListUsers\x12 .ashlar.meta.v1.ListUsersRequest\x1a\x1e.ashlar.meta.v1.ListUsersReply\x12P\n" +
 	"\n" +
@@ -3279,7 +3568,7 @@ func file_api_meta_v1_trust_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_trust_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_meta_v1_trust_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_api_meta_v1_trust_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_api_meta_v1_trust_proto_goTypes = []any{
 	(Access)(0),                       // 0: ashlar.meta.v1.Access
 	(*TrustState)(nil),                // 1: ashlar.meta.v1.TrustState
@@ -3310,148 +3599,158 @@ var file_api_meta_v1_trust_proto_goTypes = []any{
 	(*RemoveMachineReply)(nil),        // 26: ashlar.meta.v1.RemoveMachineReply
 	(*User)(nil),                      // 27: ashlar.meta.v1.User
 	(*CreateUserRequest)(nil),         // 28: ashlar.meta.v1.CreateUserRequest
-	(*SetQuotaRequest)(nil),           // 29: ashlar.meta.v1.SetQuotaRequest
-	(*ListUsersRequest)(nil),          // 30: ashlar.meta.v1.ListUsersRequest
-	(*ListUsersReply)(nil),            // 31: ashlar.meta.v1.ListUsersReply
-	(*RestoredUsers)(nil),             // 32: ashlar.meta.v1.RestoredUsers
-	(*RemoveUserRequest)(nil),         // 33: ashlar.meta.v1.RemoveUserRequest
-	(*RemoveUserReply)(nil),           // 34: ashlar.meta.v1.RemoveUserReply
-	(*SetPasswordRequest)(nil),        // 35: ashlar.meta.v1.SetPasswordRequest
-	(*SetPasswordReply)(nil),          // 36: ashlar.meta.v1.SetPasswordReply
-	(*SignInRequest)(nil),             // 37: ashlar.meta.v1.SignInRequest
-	(*SignInReply)(nil),               // 38: ashlar.meta.v1.SignInReply
-	(*SignOutRequest)(nil),            // 39: ashlar.meta.v1.SignOutRequest
-	(*SignOutReply)(nil),              // 40: ashlar.meta.v1.SignOutReply
-	(*ShowCallerRequest)(nil),         // 41: ashlar.meta.v1.ShowCallerRequest
-	(*ListAuditRequest)(nil),          // 42: ashlar.meta.v1.ListAuditRequest
-	(*ListAuditReply)(nil),            // 43: ashlar.meta.v1.ListAuditReply
-	(*AuditEntry)(nil),                // 44: ashlar.meta.v1.AuditEntry
-	(*CheckRebootRequest)(nil),        // 45: ashlar.meta.v1.CheckRebootRequest
-	(*CheckRebootReply)(nil),          // 46: ashlar.meta.v1.CheckRebootReply
-	nil,                               // 47: ashlar.meta.v1.TrustState.ChunkserversEntry
-	(*SealedDiskKey)(nil),             // 48: ashlar.meta.v1.SealedDiskKey
-	(*Revocations)(nil),               // 49: ashlar.meta.v1.Revocations
-	(*SealKeyIDs)(nil),                // 50: ashlar.meta.v1.SealKeyIDs
-	(*RevocationsReport)(nil),         // 51: ashlar.meta.v1.RevocationsReport
-	(*ClusterAddresses)(nil),          // 52: ashlar.meta.v1.ClusterAddresses
-	(*SealKeys)(nil),                  // 53: ashlar.meta.v1.SealKeys
-	(*PresentedDisk)(nil),             // 54: ashlar.meta.v1.PresentedDisk
-	(*MachineDaemon)(nil),             // 55: ashlar.meta.v1.MachineDaemon
-	(*MachineDisk)(nil),               // 56: ashlar.meta.v1.MachineDisk
-	(*Maintenance)(nil),               // 57: ashlar.meta.v1.Maintenance
-	(*MachineDrain)(nil),              // 58: ashlar.meta.v1.MachineDrain
-	(*SystemDisk)(nil),                // 59: ashlar.meta.v1.SystemDisk
-	(*CheckJoinRequest)(nil),          // 60: ashlar.meta.v1.CheckJoinRequest
-	(*ReportMachineRequest)(nil),      // 61: ashlar.meta.v1.ReportMachineRequest
-	(*ReportDisksRequest)(nil),        // 62: ashlar.meta.v1.ReportDisksRequest
-	(*SendFilesRequest)(nil),          // 63: ashlar.meta.v1.SendFilesRequest
-	(*RotateSealKeyRequest)(nil),      // 64: ashlar.meta.v1.RotateSealKeyRequest
-	(*ShowSealKeyRequest)(nil),        // 65: ashlar.meta.v1.ShowSealKeyRequest
-	(*CreateDiskKeyRequest)(nil),      // 66: ashlar.meta.v1.CreateDiskKeyRequest
-	(*DiskPassphraseRequest)(nil),     // 67: ashlar.meta.v1.DiskPassphraseRequest
-	(*CheckJoinReply)(nil),            // 68: ashlar.meta.v1.CheckJoinReply
-	(*ReportMachineReply)(nil),        // 69: ashlar.meta.v1.ReportMachineReply
-	(*ReportDisksReply)(nil),          // 70: ashlar.meta.v1.ReportDisksReply
-	(*SendFilesReply)(nil),            // 71: ashlar.meta.v1.SendFilesReply
-	(*SealKeyReply)(nil),              // 72: ashlar.meta.v1.SealKeyReply
-	(*CreateDiskKeyReply)(nil),        // 73: ashlar.meta.v1.CreateDiskKeyReply
-	(*DiskPassphraseReply)(nil),       // 74: ashlar.meta.v1.DiskPassphraseReply
+	(*SetUserRequest)(nil),            // 29: ashlar.meta.v1.SetUserRequest
+	(*SetUserReply)(nil),              // 30: ashlar.meta.v1.SetUserReply
+	(*RotateTokenRequest)(nil),        // 31: ashlar.meta.v1.RotateTokenRequest
+	(*RotateTokenReply)(nil),          // 32: ashlar.meta.v1.RotateTokenReply
+	(*SetQuotaRequest)(nil),           // 33: ashlar.meta.v1.SetQuotaRequest
+	(*ListUsersRequest)(nil),          // 34: ashlar.meta.v1.ListUsersRequest
+	(*ListUsersReply)(nil),            // 35: ashlar.meta.v1.ListUsersReply
+	(*RestoredUsers)(nil),             // 36: ashlar.meta.v1.RestoredUsers
+	(*RemoveUserRequest)(nil),         // 37: ashlar.meta.v1.RemoveUserRequest
+	(*RemoveUserReply)(nil),           // 38: ashlar.meta.v1.RemoveUserReply
+	(*SetPasswordRequest)(nil),        // 39: ashlar.meta.v1.SetPasswordRequest
+	(*SetPasswordReply)(nil),          // 40: ashlar.meta.v1.SetPasswordReply
+	(*SignInRequest)(nil),             // 41: ashlar.meta.v1.SignInRequest
+	(*SignInReply)(nil),               // 42: ashlar.meta.v1.SignInReply
+	(*SignOutRequest)(nil),            // 43: ashlar.meta.v1.SignOutRequest
+	(*SignOutReply)(nil),              // 44: ashlar.meta.v1.SignOutReply
+	(*ShowCallerRequest)(nil),         // 45: ashlar.meta.v1.ShowCallerRequest
+	(*ListAuditRequest)(nil),          // 46: ashlar.meta.v1.ListAuditRequest
+	(*ListAuditReply)(nil),            // 47: ashlar.meta.v1.ListAuditReply
+	(*AuditEntry)(nil),                // 48: ashlar.meta.v1.AuditEntry
+	(*CheckRebootRequest)(nil),        // 49: ashlar.meta.v1.CheckRebootRequest
+	(*CheckRebootReply)(nil),          // 50: ashlar.meta.v1.CheckRebootReply
+	nil,                               // 51: ashlar.meta.v1.TrustState.ChunkserversEntry
+	(*SealedDiskKey)(nil),             // 52: ashlar.meta.v1.SealedDiskKey
+	(*Revocations)(nil),               // 53: ashlar.meta.v1.Revocations
+	(*SealKeyIDs)(nil),                // 54: ashlar.meta.v1.SealKeyIDs
+	(*RevocationsReport)(nil),         // 55: ashlar.meta.v1.RevocationsReport
+	(*ClusterAddresses)(nil),          // 56: ashlar.meta.v1.ClusterAddresses
+	(*SealKeys)(nil),                  // 57: ashlar.meta.v1.SealKeys
+	(*PresentedDisk)(nil),             // 58: ashlar.meta.v1.PresentedDisk
+	(*MachineDaemon)(nil),             // 59: ashlar.meta.v1.MachineDaemon
+	(*MachineDisk)(nil),               // 60: ashlar.meta.v1.MachineDisk
+	(*Maintenance)(nil),               // 61: ashlar.meta.v1.Maintenance
+	(*MachineDrain)(nil),              // 62: ashlar.meta.v1.MachineDrain
+	(*SystemDisk)(nil),                // 63: ashlar.meta.v1.SystemDisk
+	(*CheckJoinRequest)(nil),          // 64: ashlar.meta.v1.CheckJoinRequest
+	(*ReportMachineRequest)(nil),      // 65: ashlar.meta.v1.ReportMachineRequest
+	(*ReportDisksRequest)(nil),        // 66: ashlar.meta.v1.ReportDisksRequest
+	(*SendFilesRequest)(nil),          // 67: ashlar.meta.v1.SendFilesRequest
+	(*RotateSealKeyRequest)(nil),      // 68: ashlar.meta.v1.RotateSealKeyRequest
+	(*ShowSealKeyRequest)(nil),        // 69: ashlar.meta.v1.ShowSealKeyRequest
+	(*CreateDiskKeyRequest)(nil),      // 70: ashlar.meta.v1.CreateDiskKeyRequest
+	(*DiskPassphraseRequest)(nil),     // 71: ashlar.meta.v1.DiskPassphraseRequest
+	(*CheckJoinReply)(nil),            // 72: ashlar.meta.v1.CheckJoinReply
+	(*ReportMachineReply)(nil),        // 73: ashlar.meta.v1.ReportMachineReply
+	(*ReportDisksReply)(nil),          // 74: ashlar.meta.v1.ReportDisksReply
+	(*SendFilesReply)(nil),            // 75: ashlar.meta.v1.SendFilesReply
+	(*SealKeyReply)(nil),              // 76: ashlar.meta.v1.SealKeyReply
+	(*CreateDiskKeyReply)(nil),        // 77: ashlar.meta.v1.CreateDiskKeyReply
+	(*DiskPassphraseReply)(nil),       // 78: ashlar.meta.v1.DiskPassphraseReply
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
-	47, // 1: ashlar.meta.v1.TrustState.chunkservers:type_name -> ashlar.meta.v1.TrustState.ChunkserversEntry
+	51, // 1: ashlar.meta.v1.TrustState.chunkservers:type_name -> ashlar.meta.v1.TrustState.ChunkserversEntry
 	2,  // 2: ashlar.meta.v1.TrustState.user_credentials:type_name -> ashlar.meta.v1.UserCredentials
 	3,  // 3: ashlar.meta.v1.TrustState.grace:type_name -> ashlar.meta.v1.ExpiryGrace
-	48, // 4: ashlar.meta.v1.TrustState.disk_key:type_name -> ashlar.meta.v1.SealedDiskKey
-	49, // 5: ashlar.meta.v1.TrustState.revocations:type_name -> ashlar.meta.v1.Revocations
-	50, // 6: ashlar.meta.v1.FollowRequest.seal_key_ids:type_name -> ashlar.meta.v1.SealKeyIDs
-	51, // 7: ashlar.meta.v1.FollowRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
+	52, // 4: ashlar.meta.v1.TrustState.disk_key:type_name -> ashlar.meta.v1.SealedDiskKey
+	53, // 5: ashlar.meta.v1.TrustState.revocations:type_name -> ashlar.meta.v1.Revocations
+	54, // 6: ashlar.meta.v1.FollowRequest.seal_key_ids:type_name -> ashlar.meta.v1.SealKeyIDs
+	55, // 7: ashlar.meta.v1.FollowRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
 	1,  // 8: ashlar.meta.v1.FollowReply.trust:type_name -> ashlar.meta.v1.TrustState
-	52, // 9: ashlar.meta.v1.FollowReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
-	53, // 10: ashlar.meta.v1.FollowReply.seal_keys:type_name -> ashlar.meta.v1.SealKeys
+	56, // 9: ashlar.meta.v1.FollowReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
+	57, // 10: ashlar.meta.v1.FollowReply.seal_keys:type_name -> ashlar.meta.v1.SealKeys
 	12, // 11: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
 	12, // 12: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	54, // 13: ashlar.meta.v1.JoinRequest.disks:type_name -> ashlar.meta.v1.PresentedDisk
+	58, // 13: ashlar.meta.v1.JoinRequest.disks:type_name -> ashlar.meta.v1.PresentedDisk
 	12, // 14: ashlar.meta.v1.RenewRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
 	1,  // 15: ashlar.meta.v1.JoinReply.trust:type_name -> ashlar.meta.v1.TrustState
 	16, // 16: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
-	52, // 17: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
-	55, // 18: ashlar.meta.v1.Machine.known_daemons:type_name -> ashlar.meta.v1.MachineDaemon
-	56, // 19: ashlar.meta.v1.Machine.disks:type_name -> ashlar.meta.v1.MachineDisk
-	57, // 20: ashlar.meta.v1.Machine.maintenance:type_name -> ashlar.meta.v1.Maintenance
-	58, // 21: ashlar.meta.v1.Machine.drain:type_name -> ashlar.meta.v1.MachineDrain
-	59, // 22: ashlar.meta.v1.Machine.system_disks:type_name -> ashlar.meta.v1.SystemDisk
+	56, // 17: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
+	59, // 18: ashlar.meta.v1.Machine.known_daemons:type_name -> ashlar.meta.v1.MachineDaemon
+	60, // 19: ashlar.meta.v1.Machine.disks:type_name -> ashlar.meta.v1.MachineDisk
+	61, // 20: ashlar.meta.v1.Machine.maintenance:type_name -> ashlar.meta.v1.Maintenance
+	62, // 21: ashlar.meta.v1.Machine.drain:type_name -> ashlar.meta.v1.MachineDrain
+	63, // 22: ashlar.meta.v1.Machine.system_disks:type_name -> ashlar.meta.v1.SystemDisk
 	0,  // 23: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
 	1,  // 24: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
 	16, // 25: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
-	27, // 26: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
-	32, // 27: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
-	44, // 28: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
-	11, // 29: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
-	13, // 30: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
-	60, // 31: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
-	14, // 32: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
-	4,  // 33: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
-	61, // 34: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
-	45, // 35: ashlar.meta.v1.Trust.CheckReboot:input_type -> ashlar.meta.v1.CheckRebootRequest
-	62, // 36: ashlar.meta.v1.Trust.ReportDisks:input_type -> ashlar.meta.v1.ReportDisksRequest
-	63, // 37: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
-	17, // 38: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	18, // 39: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	20, // 40: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	64, // 41: ashlar.meta.v1.Trust.RotateSealKey:input_type -> ashlar.meta.v1.RotateSealKeyRequest
-	65, // 42: ashlar.meta.v1.Trust.ShowSealKey:input_type -> ashlar.meta.v1.ShowSealKeyRequest
-	7,  // 43: ashlar.meta.v1.Trust.ExportRecoveryKey:input_type -> ashlar.meta.v1.ExportRecoveryKeyRequest
-	9,  // 44: ashlar.meta.v1.Trust.ConfirmRecoveryKey:input_type -> ashlar.meta.v1.ConfirmRecoveryKeyRequest
-	66, // 45: ashlar.meta.v1.Trust.CreateDiskKey:input_type -> ashlar.meta.v1.CreateDiskKeyRequest
-	67, // 46: ashlar.meta.v1.Trust.DiskPassphrase:input_type -> ashlar.meta.v1.DiskPassphraseRequest
-	21, // 47: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	23, // 48: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	25, // 49: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	28, // 50: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	29, // 51: ashlar.meta.v1.Trust.SetQuota:input_type -> ashlar.meta.v1.SetQuotaRequest
-	30, // 52: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	33, // 53: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	35, // 54: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	37, // 55: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	39, // 56: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	41, // 57: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	42, // 58: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	15, // 59: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	15, // 60: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	68, // 61: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
-	15, // 62: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	5,  // 63: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	69, // 64: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
-	46, // 65: ashlar.meta.v1.Trust.CheckReboot:output_type -> ashlar.meta.v1.CheckRebootReply
-	70, // 66: ashlar.meta.v1.Trust.ReportDisks:output_type -> ashlar.meta.v1.ReportDisksReply
-	71, // 67: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
-	19, // 68: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	19, // 69: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	19, // 70: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	72, // 71: ashlar.meta.v1.Trust.RotateSealKey:output_type -> ashlar.meta.v1.SealKeyReply
-	72, // 72: ashlar.meta.v1.Trust.ShowSealKey:output_type -> ashlar.meta.v1.SealKeyReply
-	8,  // 73: ashlar.meta.v1.Trust.ExportRecoveryKey:output_type -> ashlar.meta.v1.ExportRecoveryKeyReply
-	10, // 74: ashlar.meta.v1.Trust.ConfirmRecoveryKey:output_type -> ashlar.meta.v1.ConfirmRecoveryKeyReply
-	73, // 75: ashlar.meta.v1.Trust.CreateDiskKey:output_type -> ashlar.meta.v1.CreateDiskKeyReply
-	74, // 76: ashlar.meta.v1.Trust.DiskPassphrase:output_type -> ashlar.meta.v1.DiskPassphraseReply
-	22, // 77: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	24, // 78: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	26, // 79: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	22, // 80: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	27, // 81: ashlar.meta.v1.Trust.SetQuota:output_type -> ashlar.meta.v1.User
-	31, // 82: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	34, // 83: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	36, // 84: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	38, // 85: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	40, // 86: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	27, // 87: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	43, // 88: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	59, // [59:89] is the sub-list for method output_type
-	29, // [29:59] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	27, // 26: ashlar.meta.v1.SetUserReply.user:type_name -> ashlar.meta.v1.User
+	27, // 27: ashlar.meta.v1.RotateTokenReply.user:type_name -> ashlar.meta.v1.User
+	27, // 28: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
+	36, // 29: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
+	48, // 30: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
+	11, // 31: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
+	13, // 32: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
+	64, // 33: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
+	14, // 34: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
+	4,  // 35: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
+	65, // 36: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
+	49, // 37: ashlar.meta.v1.Trust.CheckReboot:input_type -> ashlar.meta.v1.CheckRebootRequest
+	66, // 38: ashlar.meta.v1.Trust.ReportDisks:input_type -> ashlar.meta.v1.ReportDisksRequest
+	67, // 39: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
+	17, // 40: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	18, // 41: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	20, // 42: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	68, // 43: ashlar.meta.v1.Trust.RotateSealKey:input_type -> ashlar.meta.v1.RotateSealKeyRequest
+	69, // 44: ashlar.meta.v1.Trust.ShowSealKey:input_type -> ashlar.meta.v1.ShowSealKeyRequest
+	7,  // 45: ashlar.meta.v1.Trust.ExportRecoveryKey:input_type -> ashlar.meta.v1.ExportRecoveryKeyRequest
+	9,  // 46: ashlar.meta.v1.Trust.ConfirmRecoveryKey:input_type -> ashlar.meta.v1.ConfirmRecoveryKeyRequest
+	70, // 47: ashlar.meta.v1.Trust.CreateDiskKey:input_type -> ashlar.meta.v1.CreateDiskKeyRequest
+	71, // 48: ashlar.meta.v1.Trust.DiskPassphrase:input_type -> ashlar.meta.v1.DiskPassphraseRequest
+	21, // 49: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	23, // 50: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	25, // 51: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	28, // 52: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	29, // 53: ashlar.meta.v1.Trust.SetUser:input_type -> ashlar.meta.v1.SetUserRequest
+	31, // 54: ashlar.meta.v1.Trust.RotateToken:input_type -> ashlar.meta.v1.RotateTokenRequest
+	33, // 55: ashlar.meta.v1.Trust.SetQuota:input_type -> ashlar.meta.v1.SetQuotaRequest
+	34, // 56: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	37, // 57: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	39, // 58: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	41, // 59: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	43, // 60: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	45, // 61: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	46, // 62: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	15, // 63: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	15, // 64: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	72, // 65: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
+	15, // 66: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 67: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	73, // 68: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
+	50, // 69: ashlar.meta.v1.Trust.CheckReboot:output_type -> ashlar.meta.v1.CheckRebootReply
+	74, // 70: ashlar.meta.v1.Trust.ReportDisks:output_type -> ashlar.meta.v1.ReportDisksReply
+	75, // 71: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
+	19, // 72: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	19, // 73: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	19, // 74: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	76, // 75: ashlar.meta.v1.Trust.RotateSealKey:output_type -> ashlar.meta.v1.SealKeyReply
+	76, // 76: ashlar.meta.v1.Trust.ShowSealKey:output_type -> ashlar.meta.v1.SealKeyReply
+	8,  // 77: ashlar.meta.v1.Trust.ExportRecoveryKey:output_type -> ashlar.meta.v1.ExportRecoveryKeyReply
+	10, // 78: ashlar.meta.v1.Trust.ConfirmRecoveryKey:output_type -> ashlar.meta.v1.ConfirmRecoveryKeyReply
+	77, // 79: ashlar.meta.v1.Trust.CreateDiskKey:output_type -> ashlar.meta.v1.CreateDiskKeyReply
+	78, // 80: ashlar.meta.v1.Trust.DiskPassphrase:output_type -> ashlar.meta.v1.DiskPassphraseReply
+	22, // 81: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	24, // 82: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	26, // 83: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	22, // 84: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	30, // 85: ashlar.meta.v1.Trust.SetUser:output_type -> ashlar.meta.v1.SetUserReply
+	32, // 86: ashlar.meta.v1.Trust.RotateToken:output_type -> ashlar.meta.v1.RotateTokenReply
+	27, // 87: ashlar.meta.v1.Trust.SetQuota:output_type -> ashlar.meta.v1.User
+	35, // 88: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	38, // 89: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	40, // 90: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	42, // 91: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	44, // 92: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	27, // 93: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	47, // 94: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	63, // [63:95] is the sub-list for method output_type
+	31, // [31:63] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_trust_proto_init() }
@@ -3471,13 +3770,15 @@ func file_api_meta_v1_trust_proto_init() {
 	file_api_meta_v1_trust_proto_msgTypes[17].OneofWrappers = []any{}
 	file_api_meta_v1_trust_proto_msgTypes[18].OneofWrappers = []any{}
 	file_api_meta_v1_trust_proto_msgTypes[24].OneofWrappers = []any{}
+	file_api_meta_v1_trust_proto_msgTypes[28].OneofWrappers = []any{}
+	file_api_meta_v1_trust_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_trust_proto_rawDesc), len(file_api_meta_v1_trust_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   47,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -43,6 +43,8 @@ const (
 	Trust_ListMachines_FullMethodName       = "/ashlar.meta.v1.Trust/ListMachines"
 	Trust_RemoveMachine_FullMethodName      = "/ashlar.meta.v1.Trust/RemoveMachine"
 	Trust_CreateUser_FullMethodName         = "/ashlar.meta.v1.Trust/CreateUser"
+	Trust_SetUser_FullMethodName            = "/ashlar.meta.v1.Trust/SetUser"
+	Trust_RotateToken_FullMethodName        = "/ashlar.meta.v1.Trust/RotateToken"
 	Trust_SetQuota_FullMethodName           = "/ashlar.meta.v1.Trust/SetQuota"
 	Trust_ListUsers_FullMethodName          = "/ashlar.meta.v1.Trust/ListUsers"
 	Trust_RemoveUser_FullMethodName         = "/ashlar.meta.v1.Trust/RemoveUser"
@@ -184,6 +186,18 @@ type TrustClient interface {
 	// set. FAILED_PRECONDITION if the cluster is open, if the prefix begins with another user's or the reverse, or if it
 	// is in use and existing is not set. RESOURCE_EXHAUSTED if the cluster has reached its limit of users.
 	CreateUser(ctx context.Context, in *CreateUserRequest, opts ...grpc.CallOption) (*InviteReply, error)
+	// SetUser changes the role, expiry or quota of a user. The token and the password stay valid, or become valid again if the
+	// user has expired. After a lower role or an earlier expiry, a restore of older metadata removes the user.
+	//
+	// Errors: NOT_FOUND if the user does not exist. INVALID_ARGUMENT if the role is invalid. FAILED_PRECONDITION if a user with a
+	// prefix would be an admin, or one without it would have a quota. Also for a lower role or an earlier expiry before the upgrade to
+	// feature level 9 is finished, or while the token is refused after a restore.
+	SetUser(ctx context.Context, in *SetUserRequest, opts ...grpc.CallOption) (*SetUserReply, error)
+	// RotateToken returns a new token for a user. The present one stays valid for an overlap, and the user keeps the password.
+	//
+	// Errors: NOT_FOUND if the user does not exist. FAILED_PRECONDITION before the upgrade to feature level 9 is finished, or while
+	// the token is refused after a restore. RESOURCE_EXHAUSTED if the user has 8 former tokens that are still valid.
+	RotateToken(ctx context.Context, in *RotateTokenRequest, opts ...grpc.CallOption) (*RotateTokenReply, error)
 	// SetQuota changes the quota of a user with a prefix. The token stays valid.
 	//
 	// Errors: NOT_FOUND if the user does not exist. FAILED_PRECONDITION if the user has no prefix.
@@ -443,6 +457,26 @@ func (c *trustClient) CreateUser(ctx context.Context, in *CreateUserRequest, opt
 	return out, nil
 }
 
+func (c *trustClient) SetUser(ctx context.Context, in *SetUserRequest, opts ...grpc.CallOption) (*SetUserReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetUserReply)
+	err := c.cc.Invoke(ctx, Trust_SetUser_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trustClient) RotateToken(ctx context.Context, in *RotateTokenRequest, opts ...grpc.CallOption) (*RotateTokenReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RotateTokenReply)
+	err := c.cc.Invoke(ctx, Trust_RotateToken_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *trustClient) SetQuota(ctx context.Context, in *SetQuotaRequest, opts ...grpc.CallOption) (*User, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(User)
@@ -654,6 +688,18 @@ type TrustServer interface {
 	// set. FAILED_PRECONDITION if the cluster is open, if the prefix begins with another user's or the reverse, or if it
 	// is in use and existing is not set. RESOURCE_EXHAUSTED if the cluster has reached its limit of users.
 	CreateUser(context.Context, *CreateUserRequest) (*InviteReply, error)
+	// SetUser changes the role, expiry or quota of a user. The token and the password stay valid, or become valid again if the
+	// user has expired. After a lower role or an earlier expiry, a restore of older metadata removes the user.
+	//
+	// Errors: NOT_FOUND if the user does not exist. INVALID_ARGUMENT if the role is invalid. FAILED_PRECONDITION if a user with a
+	// prefix would be an admin, or one without it would have a quota. Also for a lower role or an earlier expiry before the upgrade to
+	// feature level 9 is finished, or while the token is refused after a restore.
+	SetUser(context.Context, *SetUserRequest) (*SetUserReply, error)
+	// RotateToken returns a new token for a user. The present one stays valid for an overlap, and the user keeps the password.
+	//
+	// Errors: NOT_FOUND if the user does not exist. FAILED_PRECONDITION before the upgrade to feature level 9 is finished, or while
+	// the token is refused after a restore. RESOURCE_EXHAUSTED if the user has 8 former tokens that are still valid.
+	RotateToken(context.Context, *RotateTokenRequest) (*RotateTokenReply, error)
 	// SetQuota changes the quota of a user with a prefix. The token stays valid.
 	//
 	// Errors: NOT_FOUND if the user does not exist. FAILED_PRECONDITION if the user has no prefix.
@@ -758,6 +804,12 @@ func (UnimplementedTrustServer) RemoveMachine(context.Context, *RemoveMachineReq
 }
 func (UnimplementedTrustServer) CreateUser(context.Context, *CreateUserRequest) (*InviteReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateUser not implemented")
+}
+func (UnimplementedTrustServer) SetUser(context.Context, *SetUserRequest) (*SetUserReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetUser not implemented")
+}
+func (UnimplementedTrustServer) RotateToken(context.Context, *RotateTokenRequest) (*RotateTokenReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RotateToken not implemented")
 }
 func (UnimplementedTrustServer) SetQuota(context.Context, *SetQuotaRequest) (*User, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetQuota not implemented")
@@ -1200,6 +1252,42 @@ func _Trust_CreateUser_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Trust_SetUser_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetUserRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).SetUser(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_SetUser_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).SetUser(ctx, req.(*SetUserRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trust_RotateToken_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RotateTokenRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).RotateToken(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_RotateToken_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).RotateToken(ctx, req.(*RotateTokenRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Trust_SetQuota_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SetQuotaRequest)
 	if err := dec(in); err != nil {
@@ -1438,6 +1526,14 @@ var Trust_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CreateUser",
 			Handler:    _Trust_CreateUser_Handler,
+		},
+		{
+			MethodName: "SetUser",
+			Handler:    _Trust_SetUser_Handler,
+		},
+		{
+			MethodName: "RotateToken",
+			Handler:    _Trust_RotateToken_Handler,
 		},
 		{
 			MethodName: "SetQuota",

@@ -195,7 +195,7 @@ type restoredUsersOut struct {
 func (o *restoredUsersOut) table(w io.Writer) {
 	writeField(w, "Users that are back", format.List(o.Kept))
 	if len(o.Removed) > 0 {
-		writeField(w, "Users removed again", format.List(o.Removed)+" (removed or given a new token after the backup)")
+		writeField(w, "Users removed again", format.List(o.Removed)+" (removed, restricted or given a new token after the backup)")
 	}
 	if len(o.PasswordsRemoved) > 0 {
 		writeField(w, "Passwords removed", format.List(o.PasswordsRemoved)+" (changed after the backup)")

@@ -28,6 +28,8 @@ type userOut struct {
 	Prefix           string `json:"prefix"`
 	QuotaBytes       uint64 `json:"quota_bytes"`
 	ProvisionedBytes uint64 `json:"provisioned_bytes"`
+	// OverlapEndsUnixMs is when the last replaced token expires, or 0 if there is none.
+	OverlapEndsUnixMs int64 `json:"overlap_ends_unix_ms"`
 }
 
 var newUserOut = converter[*metav1.User, userOut]()
@@ -45,7 +47,7 @@ func (u userOut) limitCells() []any {
 
 func userCommand() *cobra.Command {
 	return newGroup("user", "Manage users and their tokens",
-		userCreate(), userList(), userPassword(), userQuota(), userRemove())
+		userCreate(), userList(), userPassword(), userSet(), userRotate(), userQuota(), userRemove())
 }
 
 func userCreate() *cobra.Command {
@@ -54,15 +56,11 @@ func userCreate() *cobra.Command {
 	quota := ""
 	c := newCommand("create USER", "Create a user and print their token", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		q.Name = args[0]
-		if expires != "never" {
-			life, err := parseDurationFlag("expires", expires)
-			if err != nil {
-				return fmt.Errorf("%w, or never", err)
-			}
-			q.ValidSeconds = uint64(life.Seconds())
+		var err error
+		if q.ValidSeconds, err = parseExpires(expires); err != nil {
+			return err
 		}
 		if quota != "" {
-			var err error
 			if q.Quota, err = parseQuota(quota); err != nil {
 				return fmt.Errorf("--quota: %w", err)
 			}
@@ -85,7 +83,8 @@ user's, needs --existing. Volumes in the trash and snapshots do not count agains
 --quota.
 
 With --replace, the user keeps a prefix and a quota that you do not specify. To
-lift the prefix, remove the user first.`
+lift the prefix, remove the user first. --replace revokes the token and the
+password at once; "ashlar user set" and "ashlar user rotate" do not.`
 	c.Example = "  ashlar user create anna --role operator --expires 30d\n" +
 		"  ashlar user create k8s-prod --role operator --prefix prod- --quota 10T --expires never"
 	c.Flags().StringVar(&q.Role, "role", "", "user's `ROLE`: viewer (lists and status), operator (also volumes, targets, drains) or admin (everything)")
@@ -114,6 +113,11 @@ func userList() *cobra.Command {
 		}
 		if len(exposed) > 0 {
 			defer inv.Err.Note("These users should change their passwords, because old backups may contain the unencrypted hashes: %s.", format.List(exposed))
+		}
+		for _, u := range out {
+			if u.OverlapEndsUnixMs != 0 {
+				inv.Err.Note("A former token of %s is valid until %s.", u.Name, utcTime(u.OverlapEndsUnixMs))
+			}
 		}
 		return inv.Print(out, func(w io.Writer) {
 			heads := []any{"NAME", "ROLE", "CREATED", "TOKEN ENDS"}

@@ -44,6 +44,13 @@ func quotaSentence(u *metav1.User) string {
 	return fmt.Sprintf("%s of the quota of %s are provisioned.", format.Size(u.GetProvisioned()), format.Size(u.GetQuota()))
 }
 
+// noteQuotaExceeded says so if a user's volumes are larger than the quota.
+func (inv *invocation) noteQuotaExceeded(u *metav1.User) {
+	if u.GetQuota() != 0 && u.GetProvisioned() > u.GetQuota() {
+		inv.Err.Note("The user's volumes exceed the quota. They keep working, but the user cannot create or grow any.")
+	}
+}
+
 // parseQuota parses a size, or "none" for 0.
 func parseQuota(text string) (uint64, error) {
 	if text == "none" {
@@ -67,9 +74,7 @@ func userQuota() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if quota != 0 && u.GetProvisioned() > quota {
-				inv.Err.Note("The user's volumes exceed the quota. They keep working, but the user cannot create or grow any.")
-			}
+			inv.noteQuotaExceeded(u)
 			return inv.Print(newUserOut(u), func(w io.Writer) { writeRow(w, "User "+u.GetName()+": "+quotaSentence(u)) })
 		})
 	c.Long = c.Short + `.

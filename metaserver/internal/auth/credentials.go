@@ -37,6 +37,8 @@ type Options struct {
 	Log   *zap.Logger
 	// Sealer seals authority keys and password hashes. If it is nil, neither can be created.
 	Sealer *seal.Sealer
+	// Level is the feature level of the term.
+	Level level.Level
 	// Cluster is the cluster's id.
 	Cluster [16]byte
 	// Changed is called after each change of the State. It must not block for long.

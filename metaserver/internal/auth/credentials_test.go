@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
+	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -42,7 +43,7 @@ func newBench(t *testing.T) *bench {
 		Etcd: etcdclient.Of(etcd), Prefix: t.Name(), ElectionKey: t.Name(), Revision: r.Header.Revision, Valid: func() bool { return true },
 	})
 	b.must(err)
-	b.term(Options{Store: store, Log: zap.NewNop(), Sealer: b.sealer(1), Now: func() time.Time { return b.now }})
+	b.term(Options{Store: store, Log: zap.NewNop(), Sealer: b.sealer(1), Level: level.Newest, Now: func() time.Time { return b.now }})
 	for _, name := range []string{"a", "b", "c"} {
 		_, err := b.Init(t.Context(), b.request(name), trust.Roles, AccessMixed)
 		b.must(err)

@@ -28,6 +28,7 @@
 //   - Tokens are issued and expire by the time of most running machines (Clocks). An expiry is stored, so no clock undoes it.
 //   - The State identifies each valid token and password, and machines keep it on disk. A restore therefore revives
 //     none that the restoring machine knows to be revoked (Start), or that any disk does (revocations.go).
+//   - A token that loses rights gets another id, so a restore does not return the rights either (user_change.go).
 //   - The cluster's disk keys and the last saved recovery key file each open every encrypted disk (disk_key.go).
 //   - After a long outage, no certificate is renewed until the State has a Grace for the other machines.
 package auth

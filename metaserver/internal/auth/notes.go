@@ -50,7 +50,7 @@ func (us *Users) restoreNote(r *Restored) action.Text {
 		text = action.Format("%s It brought back %s: check %s.", text, list(back), action.UserList)
 	}
 	if len(r.Removed) > 0 {
-		text = action.Format("%s It removed %s (removed or given a new token after the backup).", text, list(r.Removed))
+		text = action.Format("%s It removed %s (removed, restricted or given a new token after the backup).", text, list(r.Removed))
 	}
 	if len(r.PasswordsRemoved) > 0 {
 		text = action.Format("%s It removed the outdated password of %s.", text, list(r.PasswordsRemoved))

@@ -44,7 +44,7 @@ func (u *User) ids() []uint64 {
 	return []uint64{u.tokenID(), u.password.ID}
 }
 
-func (u *User) tokenID() uint64 { return credentialID([]byte(u.Token)) }
+func (u *User) tokenID() uint64 { return credentialID([]byte(u.Token + u.Narrowed)) }
 
 // with returns a copy of v without the revoked ids and with the valid ones. v may be nil.
 func (v *ValidIDs) with(valid, revoked []uint64) *ValidIDs {
@@ -115,7 +115,7 @@ func (c *Credentials) Start(ctx context.Context, kept *State, restored bool) err
 	return c.Revocations.merge(ctx, slices.Concat(kept.Revoked, without(c.State().Revoked, kept.Revoked)))
 }
 
-// reconcile revokes all invitations and sign-ins of restored metadata, and the tokens and passwords that are not in valid.
+// reconcile revokes all invitations, sign-ins and former tokens of restored metadata, and the tokens and passwords that are not in valid.
 func (us *Users) reconcile(ctx context.Context, valid *ValidIDs) error {
 	r := us.outcome(valid)
 	err := us.c.update(ctx, func(x *metastore.Tx) error {
@@ -147,13 +147,13 @@ func (us *Users) putRestored(x *metastore.Tx, r *Restored) {
 	x.Apply(func() { us.mu.restored = r })
 }
 
-// reconciled returns a restored user without sign-ins and without a revoked password, or nil if the token is revoked.
+// reconciled returns a restored user without sign-ins, former tokens and a revoked password, or nil if the token is revoked.
 func (u *User) reconciled(valid *ValidIDs) *User {
 	if valid.revoked(u.tokenID()) {
 		return nil
 	}
 	next := *u
-	next.SignIns = nil
+	next.SignIns, next.Former = nil, nil
 	if u.password != nil && valid.revoked(u.password.ID) {
 		next.Unsealed, next.password = nil, nil
 	}

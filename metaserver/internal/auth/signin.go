@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -27,9 +26,11 @@ type SignIn struct {
 	ByToken bool `json:"by_token,omitempty"`
 }
 
-// has reports whether sum is the hash of the user's own token or of an unexpired sign-in token.
+// has reports whether sum is the hash of the user's own token, or of an unexpired former token or sign-in token.
 func (u *User) has(sum string, now int64) bool {
-	return u.Token == sum || slices.ContainsFunc(u.SignIns, func(s SignIn) bool { return s.Token == sum && s.ExpiresUnixMs >= now })
+	return u.Token == sum ||
+		slices.ContainsFunc(u.Former, func(f FormerToken) bool { return f.Token == sum && f.ExpiresUnixMs >= now }) ||
+		slices.ContainsFunc(u.SignIns, func(s SignIn) bool { return s.Token == sum && s.ExpiresUnixMs >= now })
 }
 
 // Named returns the named user, or nil. The caller must not modify it.
@@ -44,7 +45,7 @@ func (us *Users) change(ctx context.Context, name string, f func(*User) error) e
 	return us.c.update(ctx, func(x *metastore.Tx) error {
 		old := us.Named(name)
 		if old == nil {
-			return apierr.New(apierr.NotFound, "there is no user %q: see ashlar user list", name)
+			return errNoUser(name)
 		}
 		u := *old
 		u.SignIns = slices.Clone(u.SignIns)
@@ -78,10 +79,14 @@ func (us *Users) SignInByPassword(ctx context.Context, name, text string) (strin
 }
 
 // SignInByToken signs a user in with their own token. A sign-in token is not accepted, or it could be renewed forever.
+// Nor is a former token, whose sign-in would outlast the overlap.
 func (us *Users) SignInByToken(ctx context.Context, token string) (string, SignIn, error) {
 	user, _, err := us.Authenticate(token)
 	if err != nil {
 		return "", SignIn{}, err
+	}
+	if slices.ContainsFunc(user.Former, func(f FormerToken) bool { return f.Token == trust.SecretSum(token) }) {
+		return "", SignIn{}, trust.Unknown("this token of %s has been replaced: sign in with the new one, or with the password", user.Name)
 	}
 	return us.signIn(ctx, user.Name, true, func(u *User) bool { return u.Token == trust.SecretSum(token) })
 }
@@ -96,7 +101,7 @@ func (us *Users) signIn(ctx context.Context, name string, byToken bool, proven f
 		case !proven(u):
 			return errWrong
 		case u.expired(now.UnixMilli()):
-			return trust.Unknown("the account of %s expired on %s: an admin can renew it with ashlar user create %s --role %s --replace", name, date(u.ExpiresUnixMs), name, u.Rank)
+			return trust.Unknown("the account of %s expired on %s: %s", name, date(u.ExpiresUnixMs), renewal(u))
 		}
 		u.SignIns = append(slices.DeleteFunc(u.SignIns, func(s SignIn) bool { return s.ExpiresUnixMs < now.UnixMilli() }), s)
 		u.SignIns = u.SignIns[max(len(u.SignIns)-signInsMax, 0):]

@@ -33,11 +33,18 @@ type User struct {
 	ExpiresUnixMs int64 `json:"expires_unix_ms,omitempty"`
 	// Expired is set once that time has passed, and outlasts a clock that goes back.
 	Expired bool `json:"expired,omitempty"`
+	// RenewedUnixMs is when ExpiresUnixMs was last set, or 0 if that was at the creation.
+	RenewedUnixMs int64 `json:"renewed_unix_ms,omitempty"`
+	// Narrowed is a random text that changes whenever the token loses rights; see user_change.go. It and Former are set from
+	// level.TokenChanges on.
+	Narrowed string `json:"narrowed,omitempty"`
+	// Former are the replaced tokens whose overlap has not ended.
+	Former []FormerToken `json:"former,omitempty"`
 	// Unsealed is the password hash in an old record; see stored_old.go.
 	Unsealed *PasswordHash `json:"password,omitempty"`
 	SignIns  []SignIn      `json:"sign_ins,omitempty"`
 
-	// password is nil for a user without one. A new token revokes the password and the sign-ins.
+	// password is nil for a user without one. Replacing the user revokes the password and the sign-ins.
 	password *userPassword
 }
 
@@ -96,30 +103,23 @@ func (us *Users) plan(q UserSpec, old *User, n int) (*User, error) {
 	if q.Life > 0 {
 		u.ExpiresUnixMs = us.c.majorityTime().Add(q.Life).UnixMilli()
 	}
-	switch {
-	case u.Prefix == "" && u.Quota != 0:
-		return nil, apierr.New(apierr.Invalid, "a quota applies to the volumes with the user's prefix: add --prefix")
-	case u.Prefix == "":
-		return u, nil
-	case q.Rank == trust.Admin && q.Prefix == "":
-		return nil, apierr.New(apierr.Precondition, "user %s is limited to the prefix %q, and an admin cannot be: "+
-			"remove the user first (ashlar user remove %[1]s)", u.Name, u.Prefix)
-	case q.Rank == trust.Admin:
-		return nil, apierr.New(apierr.Invalid, "an admin cannot be limited to a prefix: use the role operator or viewer")
-	}
-	return u, cmp.Or(names.Prefix(u.Prefix), us.checkPrefix(q, old, u))
+	return u, us.checkLimits(q, old, u)
 }
 
-// SetQuota changes the quota of a user with a prefix. The token stays valid.
-func (us *Users) SetQuota(ctx context.Context, name string, quota uint64) error {
-	return us.change(ctx, name, func(u *User) error {
-		u.Quota = quota
-		if u.Prefix == "" {
-			return apierr.New(apierr.Precondition, "user %s has no prefix, to whose volumes a quota would apply: "+
-				"issue a limited token (ashlar user create %[1]s --role operator --prefix PREFIX --quota SIZE --replace)", name)
-		}
+// checkLimits checks the prefix and the quota of u, which q makes of old. old may be nil.
+func (us *Users) checkLimits(q UserSpec, old, u *User) error {
+	switch {
+	case u.Prefix == "" && u.Quota != 0:
+		return apierr.New(apierr.Invalid, "a quota applies to the volumes with the user's prefix: add --prefix")
+	case u.Prefix == "":
 		return nil
-	})
+	case q.Rank == trust.Admin && q.Prefix == "":
+		return apierr.New(apierr.Precondition, "user %s is limited to the prefix %q, and an admin cannot be: "+
+			"remove the user first (ashlar user remove %[1]s)", u.Name, u.Prefix)
+	case q.Rank == trust.Admin:
+		return apierr.New(apierr.Invalid, "an admin cannot be limited to a prefix: use the role operator or viewer")
+	}
+	return cmp.Or(names.Prefix(u.Prefix), us.checkPrefix(q, old, u))
 }
 
 // ReissueToken issues a new token to a user who has just been created, because the first one was lost with the
@@ -127,7 +127,7 @@ func (us *Users) SetQuota(ctx context.Context, name string, quota uint64) error 
 func (us *Users) ReissueToken(ctx context.Context, name string) (token string, u *User, err error) {
 	return us.put(ctx, name, func(old *User, _ int) (*User, error) {
 		if old == nil {
-			return nil, apierr.New(apierr.NotFound, "there is no user %q: see ashlar user list", name)
+			return nil, errNoUser(name)
 		}
 		u := *old
 		u.Unsealed, u.password = nil, nil
@@ -148,6 +148,11 @@ func (us *Users) put(ctx context.Context, name string, f func(*User, int) (*User
 			return err
 		}
 		u.Token = trust.SecretSum(token)
+		if u.password != nil { // its record names the token
+			p := *u.password
+			p.Token = u.Token
+			u.password = &p
+		}
 		us.ends(x, old)
 		us.replace(x, old, u)
 		return nil
@@ -204,9 +209,9 @@ func (us *Users) Authenticate(token string) (*User, trust.Rank, error) {
 		switch {
 		case !u.has(sum, now):
 		case u.expired(now):
-			return nil, trust.NoRank, trust.Unknown("the token of %s expired on %s, and the cluster's clock shows %s (UTC): %s %s --role %s --replace",
-				u.Name, date(u.ExpiresUnixMs), date(now), remedy, u.Name, u.Rank)
-		case u.Token == sum && us.mu.restored.suspends(u.tokenID()): // a sign-in is always newer than the restore
+			return nil, trust.NoRank, trust.Unknown("the token of %s expired on %s, and the cluster's clock shows %s (UTC): %s",
+				u.Name, date(u.ExpiresUnixMs), date(now), renewal(u))
+		case u.Token == sum && us.mu.restored.suspends(u.tokenID()): // sign-ins and former tokens are newer than the restore
 			return nil, trust.NoRank, errUnconfirmed
 		default:
 			rank, err := trust.ParseRank(u.Rank)
@@ -221,7 +226,7 @@ func (us *Users) Remove(ctx context.Context, name string) error {
 	return us.c.update(ctx, func(x *metastore.Tx) error {
 		old := us.Named(name)
 		if old == nil {
-			return apierr.New(apierr.NotFound, "there is no user %q: see ashlar user list", name)
+			return errNoUser(name)
 		}
 		us.ends(x, old)
 		us.replace(x, old, nil)

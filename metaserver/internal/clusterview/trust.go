@@ -121,6 +121,7 @@ func User(u *auth.User) *metav1.User {
 	return &metav1.User{
 		Name: u.Name, Role: u.Rank, CreatedUnixMs: u.CreatedUnixMs, ExpiresUnixMs: userExpiry(u),
 		HasPassword: u.HasPassword(), PasswordExposed: u.PasswordExposed(), Prefix: u.Prefix, Quota: u.Quota,
+		OverlapEndsUnixMs: u.OverlapEnd(),
 	}
 }
 

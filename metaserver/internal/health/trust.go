@@ -15,7 +15,7 @@ import (
 func (p *cluster) addTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []string) {
 	access := c.State().Access
 	out.Access = access.String()
-	alarms := c.Followers.Problems()
+	alarms := append(c.Followers.Problems(), c.Users.Problems()...)
 	for _, m := range out.GetMetaservers() {
 		if !m.GetActive() && c.Followers.Uncertified(m.GetAddress(), time.UnixMilli(m.GetSinceUnixMs())) {
 			alarms = append(alarms, alarm.StandbyUncertified.Raise(alarm.With{"name": m.GetName(), "address": m.GetAddress()}))

@@ -29,7 +29,7 @@ var refusedCalls = strings.Fields(`
 	RestoreLive ScanLuns CreateFromLuns ReleaseLuns ChangeFill Read Write
 	CreateStandby ListStandbys TestStandby PromoteStandby DeleteStandby
 	Init Join CheckJoin ListMachines SetTrust RotateAuthority ExportRecoveryKey InviteMachine RemoveMachine
-	RotateSealKey ShowSealKey CreateUser SetQuota ListUsers RemoveUser ListAudit`)
+	RotateSealKey ShowSealKey CreateUser SetUser RotateToken SetQuota ListUsers RemoveUser ListAudit`)
 
 // TestLimitedCallsAreClassified: someone has decided for each call of users whether a limited user may make it, and each
 // rule fits the types of its call.

@@ -20,7 +20,7 @@ func (ts *trustServer) CreateUser(ctx context.Context, r *metav1.CreateUserReque
 	}
 	t := termOf(ctx)
 	q := auth.UserSpec{
-		Name: r.GetName(), Rank: rank, Life: time.Duration(min(r.GetValidSeconds(), validSecondsMax)) * time.Second, Replace: r.GetReplace(),
+		Name: r.GetName(), Rank: rank, Life: lifeOf(r.GetValidSeconds()), Replace: r.GetReplace(),
 		Prefix: r.GetPrefix(), Quota: r.GetQuota(), Existing: r.GetExisting(),
 	}
 	if q.Prefix != "" {
@@ -45,17 +45,57 @@ func (t *activeTerm) userMessage(u *auth.User) *metav1.User {
 	return out
 }
 
-// SetQuota implements metav1.TrustServer.
-func (ts *trustServer) SetQuota(ctx context.Context, r *metav1.SetQuotaRequest) (*metav1.User, error) {
+// lifeOf converts the seconds of a request.
+func lifeOf(seconds uint64) time.Duration {
+	return time.Duration(min(seconds, validSecondsMax)) * time.Second
+}
+
+// SetUser implements metav1.TrustServer.
+func (ts *trustServer) SetUser(ctx context.Context, r *metav1.SetUserRequest) (*metav1.SetUserReply, error) {
+	q := auth.UserChange{Quota: r.Quota, EndOverlap: r.GetEndOverlap()}
+	if r.Role != nil {
+		rank, err := trust.ParseRank(r.GetRole())
+		if err != nil {
+			return nil, apierr.New(apierr.Invalid, "%v", err)
+		}
+		q.Rank = &rank
+	}
+	if r.ValidSeconds != nil {
+		q.Life = new(lifeOf(r.GetValidSeconds()))
+	}
 	t := termOf(ctx)
-	if err := t.Credentials.Users.SetQuota(ctx, r.GetName(), r.GetQuota()); err != nil && !alreadyApplied(ctx, err) {
+	changed, err := t.Credentials.Users.Set(ctx, r.GetName(), q)
+	if err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	u := t.Credentials.Users.Named(r.GetName())
 	if u == nil {
 		return nil, metastore.ErrAlreadyApplied
 	}
-	return t.userMessage(u), nil
+	return &metav1.SetUserReply{User: t.userMessage(u), Changed: changed || err != nil}, nil
+}
+
+// SetQuota implements metav1.TrustServer.
+func (ts *trustServer) SetQuota(ctx context.Context, r *metav1.SetQuotaRequest) (*metav1.User, error) {
+	reply, err := ts.SetUser(ctx, &metav1.SetUserRequest{Name: r.GetName(), Quota: new(r.GetQuota())})
+	return reply.GetUser(), err
+}
+
+// RotateToken implements metav1.TrustServer.
+func (ts *trustServer) RotateToken(ctx context.Context, r *metav1.RotateTokenRequest) (*metav1.RotateTokenReply, error) {
+	var life *time.Duration
+	if r.ValidSeconds != nil {
+		life = new(lifeOf(r.GetValidSeconds()))
+	}
+	t := termOf(ctx)
+	token, u, err := t.Credentials.Users.Rotate(ctx, r.GetName(), lifeOf(r.GetOverlapSeconds()), life)
+	if alreadyApplied(ctx, err) { // the token of the first attempt is lost, so it needs no overlap
+		token, u, err = t.Credentials.Users.Rotate(metastore.WithRequest(ctx, ""), r.GetName(), 0, life)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &metav1.RotateTokenReply{Invitation: ts.invitation(t, token), User: t.userMessage(u)}, nil
 }
 
 // ListUsers implements metav1.TrustServer.
