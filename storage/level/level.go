@@ -8,6 +8,7 @@
 //   - on data disks: the revoked credentials, and the list of reserved volumes
 //   - in the metadata and in copysets: fills, and the identities of LUNs from another SAN
 //   - in the metadata: the former tokens of a user, and the ids of tokens that have lost rights
+//   - in the metadata: the weekday of a schedule, and its time zone if the interval is not whole days
 //   - in repositories: owner records, and their keys, sealed for the recovery key
 //
 // These are written at level 8 too, because the previous release ignores them:
@@ -43,6 +44,8 @@ const (
 	Fills Level = 9
 	// TokenChanges is the level from which every metaserver knows the former tokens of a user, and tokens that have lost rights.
 	TokenChanges Level = 9
+	// Calendars is the level from which every metaserver knows weekdays in schedules, and time zones for any interval.
+	Calendars Level = 9
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Safeguards
 )

@@ -741,7 +741,8 @@ type Schedule struct {
 	NextUnixMs int64 `protobuf:"varint,5,opt,name=next_unix_ms,json=nextUnixMs,proto3" json:"next_unix_ms,omitempty"`
 	// error is why the last attempt failed.
 	Error string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
-	// These are as in SetScheduleRequest. time_of_day and time_zone are empty for a schedule at multiples of every_seconds in UTC.
+	// These are as in SetScheduleRequest. time_of_day and time_zone are empty if the request had neither.
+	// time_of_day is also empty unless the interval is whole days or months.
 	EveryMonths uint32 `protobuf:"varint,7,opt,name=every_months,json=everyMonths,proto3" json:"every_months,omitempty"`
 	TimeOfDay   string `protobuf:"bytes,8,opt,name=time_of_day,json=timeOfDay,proto3" json:"time_of_day,omitempty"`
 	TimeZone    string `protobuf:"bytes,9,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
@@ -751,9 +752,11 @@ type Schedule struct {
 	// paused is why the schedule neither takes nor deletes snapshots and backups at present, or empty.
 	Paused string `protobuf:"bytes,10,opt,name=paused,proto3" json:"paused,omitempty"`
 	// selector is set for a default schedule, and for the schedule of a volume that follows one.
-	Selector      *VolumeSelector `protobuf:"bytes,350,opt,name=selector,proto3" json:"selector,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Selector *VolumeSelector `protobuf:"bytes,350,opt,name=selector,proto3" json:"selector,omitempty"`
+	// follows_default is set for the schedule of a volume that follows a default one, also for a limited user, who gets no selector.
+	FollowsDefault bool `protobuf:"varint,351,opt,name=follows_default,json=followsDefault,proto3" json:"follows_default,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Schedule) Reset() {
@@ -877,6 +880,13 @@ func (x *Schedule) GetSelector() *VolumeSelector {
 	return nil
 }
 
+func (x *Schedule) GetFollowsDefault() bool {
+	if x != nil {
+		return x.FollowsDefault
+	}
+	return false
+}
+
 // VolumeSelector selects the volumes of a default schedule, and identifies that schedule. The empty message selects all.
 type VolumeSelector struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -945,7 +955,8 @@ type SetScheduleRequest struct {
 	Keep string `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"`
 	// every_months, 1 to 12, overrides every_seconds. Snapshots are taken on the first day of the month.
 	EveryMonths uint32 `protobuf:"varint,4,opt,name=every_months,json=everyMonths,proto3" json:"every_months,omitempty"`
-	// time_of_day is HH:MM (default 00:00), time_zone an IANA name (default UTC). They need an interval of whole days or months.
+	// time_of_day is HH:MM (default 00:00), and needs an interval of whole days or months. For whole weeks it may begin with a
+	// weekday, as in "Sat 02:00" (default Monday). time_zone is an IANA name (default UTC).
 	TimeOfDay string `protobuf:"bytes,5,opt,name=time_of_day,json=timeOfDay,proto3" json:"time_of_day,omitempty"`
 	TimeZone  string `protobuf:"bytes,6,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
 	// Without delete_snapshots the call is refused if the new schedule would delete snapshots that are kept now.
@@ -1671,7 +1682,7 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"unrecorded\x12\x14\n" +
 	"\x05force\x18\x04 \x01(\bR\x05force\"@\n" +
 	"\x13DeleteSnapshotReply\x12)\n" +
-	"\x10pending_copysets\x18\x01 \x03(\x04R\x0fpendingCopysets\"\xbe\x03\n" +
+	"\x10pending_copysets\x18\x01 \x03(\x04R\x0fpendingCopysets\"\xe8\x03\n" +
 	"\bSchedule\x12\x18\n" +
 	"\avolumes\x18\x01 \x03(\tR\avolumes\x12#\n" +
 	"\revery_seconds\x18\x02 \x01(\x04R\feverySeconds\x12\x12\n" +
@@ -1688,7 +1699,8 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\fkeep_backups\x18\xfb\x01 \x01(\tR\vkeepBackups\x12\x16\n" +
 	"\x06paused\x18\n" +
 	" \x01(\tR\x06paused\x12;\n" +
-	"\bselector\x18\xde\x02 \x01(\v2\x1e.ashlar.meta.v1.VolumeSelectorR\bselector\"<\n" +
+	"\bselector\x18\xde\x02 \x01(\v2\x1e.ashlar.meta.v1.VolumeSelectorR\bselector\x12(\n" +
+	"\x0ffollows_default\x18\xdf\x02 \x01(\bR\x0efollowsDefault\"<\n" +
 	"\x0eVolumeSelector\x12\x16\n" +
 	"\x06labels\x18\x01 \x01(\tR\x06labels\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\"\xc9\x03\n" +

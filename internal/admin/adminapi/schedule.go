@@ -18,7 +18,10 @@ func ScheduleText(c *metav1.Schedule) string {
 		text = fmt.Sprint(c.GetEveryMonths(), "mo")
 	}
 	if c.GetTimeOfDay() != "" {
-		text += " at " + c.GetTimeOfDay() + " " + c.GetTimeZone()
+		text += " at " + c.GetTimeOfDay()
+	}
+	if c.GetTimeZone() != "" {
+		text += " " + c.GetTimeZone()
 	}
 	return text
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -74,8 +75,8 @@ takes over --backup and --keep-backups from the old one, unless you specify
 other values or --no-backup. To change only these settings, omit --every and
 --keep.
 
-Weekly snapshots are taken on Monday, monthly ones on the first day of the
-month. To cover future volumes too, see
+Weekly snapshots are taken on Monday, or on the weekday in --at, and monthly
+ones on the first day of the month. To cover future volumes too, see
 "ashlar volume snapshot default-schedule".`
 
 func snapshotSchedule() *cobra.Command {
@@ -124,8 +125,8 @@ func snapshotSchedule() *cobra.Command {
 // addScheduleFlags adds the flags for the times, the rules and the backups of a schedule.
 func addScheduleFlags(c *cobra.Command, q *metav1.SetScheduleRequest, every *string) {
 	c.Flags().StringVar(every, "every", "", "take a snapshot every `DURATION`, such as 15m, 1h, 1d, 1w or 1mo")
-	c.Flags().StringVar(&q.TimeOfDay, "at", "", "time of day as `HH:MM`, if --every is in whole days, weeks or months (default 00:00)")
-	c.Flags().StringVar(&q.TimeZone, "time-zone", "", "time `ZONE` for --at and for the days in --keep, such as America/Los_Angeles (default UTC)")
+	c.Flags().StringVar(&q.TimeOfDay, "at", "", "time of day as `HH:MM` if --every is in days, weeks or months; for weeks also \"Sat 02:00\" (default 00:00)")
+	c.Flags().StringVar(&q.TimeZone, "time-zone", "", "time `ZONE` of the snapshots and of the days in --keep, such as America/Los_Angeles (default UTC)")
 	c.Flags().Var(ListFlag(&q.Keep), "keep", "retention `RULES`, such as 24h,7d,4w")
 	c.Flags().BoolVar(&q.DeleteSnapshots, "delete-snapshots", false, "allow the new rules to delete scheduled snapshots that are currently kept")
 	c.Flags().StringVar(&q.BackupRepository, "backup", "", "also back up each snapshot to `REPOSITORY`")
@@ -244,6 +245,18 @@ func listSchedules(ctx context.Context, inv *invocation, volumes []string) error
 	return printSchedules(inv, r)
 }
 
+// scheduleTime formats Unix milliseconds in the time zone of a schedule, which may be empty.
+func scheduleTime(unixMs int64, zone string) string {
+	if unixMs == 0 {
+		return "-"
+	}
+	location, err := time.LoadLocation(zone)
+	if err != nil {
+		location = time.UTC
+	}
+	return time.UnixMilli(unixMs).In(location).Format(time.DateTime + " MST")
+}
+
 func printSchedules(inv *invocation, r *metav1.ListSchedulesReply) error {
 	out := []scheduleOut{}
 	for _, c := range r.GetSchedules() {
@@ -263,7 +276,7 @@ func printSchedules(inv *invocation, r *metav1.ListSchedulesReply) error {
 			if c.BackupRepository != "" {
 				keepBackups = cmp.Or(c.KeepBackups, c.Keep)
 			}
-			next := localTime(c.NextUnixMs)
+			next := scheduleTime(c.NextUnixMs, c.TimeZone)
 			problem := c.Error
 			if c.Paused != "" {
 				next = "paused"
@@ -274,7 +287,7 @@ func printSchedules(inv *invocation, r *metav1.ListSchedulesReply) error {
 				volumes += " (default)"
 			}
 			row(volumes, adminapi.ScheduleText(r.GetSchedules()[i]), c.Keep, format.OrDash(c.BackupRepository), keepBackups,
-				localTime(c.LastUnixMs), next, format.OrDash(problem))
+				scheduleTime(c.LastUnixMs, c.TimeZone), next, format.OrDash(problem))
 		}
 	})
 }

@@ -84,8 +84,11 @@ type volumeOut struct {
 	Fill *fillOut `json:"fill,omitempty"`
 	// Identity is set if hosts see the identity of a LUN of another SAN, in place of NAA and Serial.
 	Identity *identityOut `json:"identity,omitempty"`
+	// Schedule is set by "volume show" if one applies. It has a selector if it is a default schedule.
+	Schedule *scheduleOut `json:"schedule,omitempty" from:"-"`
 
-	move *metav1.VolumeMove
+	move         *metav1.VolumeMove
+	scheduleText string
 }
 
 type rangeOut struct {
@@ -263,6 +266,9 @@ func (inv *invocation) printVolumeOut(o volumeOut) error {
 		} else if o.Snapshots > 0 || o.SnapshotBytes > 0 {
 			writeField(w, "Snapshots", fmt.Sprintf("%d, with %s besides", o.Snapshots, format.Size(o.SnapshotBytes)))
 		}
+		if o.scheduleText != "" {
+			writeField(w, "Schedule", o.scheduleText)
+		}
 		for _, b := range o.Backups {
 			writeField(w, "Last backup", b)
 		}
@@ -396,6 +402,7 @@ func volumeShow() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		inv.addSchedule(ctx, &o)
 		return inv.printVolumeOut(o)
 	})
 }

@@ -19,6 +19,8 @@ type scheduleForm struct {
 	// Count and Unit are the interval. Unit is a suffix.
 	Count, Unit  string
 	At, TimeZone string
+	// Weekday is one of Weekdays, or empty for the first.
+	Weekday string
 	// Backup is a repository. If it is none of those offered, the form has "no backups".
 	Backup            string
 	Keep, KeepBackups []retentionField
@@ -33,6 +35,11 @@ func (f scheduleForm) Units() []intervalUnit {
 		return intervalUnits
 	}
 	return intervalUnits[1:]
+}
+
+// Weekdays returns the days to choose from.
+func (scheduleForm) Weekdays() []string {
+	return []string{"Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"}
 }
 
 // retentionFields returns the fields whose names begin with prefix, filled in from rules such as "24h,7d".
@@ -69,15 +76,19 @@ func (v *visit) scheduleForm(c *metav1.Schedule) scheduleForm {
 	if v.r.PostForm.Get("do") == "schedule" {
 		return scheduleForm{
 			Count: v.Field("every-count"), Unit: v.Field("every-unit"), At: v.Field("at"), TimeZone: v.Field("time-zone"),
-			Backup: v.Field("backup"), Keep: v.postedRetention("keep"), KeepBackups: v.postedRetention("keep-backups"),
+			Weekday: v.Field("weekday"), Backup: v.Field("backup"), Keep: v.postedRetention("keep"), KeepBackups: v.postedRetention("keep-backups"),
 		}
 	}
 	if c == nil {
 		c = &metav1.Schedule{EverySeconds: 24 * 3600, Keep: "7d,4w"}
 	}
 	n, unit := intervalOf(c)
+	weekday, at, found := strings.Cut(c.GetTimeOfDay(), " ")
+	if !found {
+		weekday, at = "", weekday
+	}
 	return scheduleForm{
-		Count: text(n), Unit: unit.Suffix, At: c.GetTimeOfDay(), TimeZone: c.GetTimeZone(), Backup: c.GetBackupRepository(),
+		Count: text(n), Unit: unit.Suffix, Weekday: weekday, At: at, TimeZone: c.GetTimeZone(), Backup: c.GetBackupRepository(),
 		Keep: retentionFields("keep", c.GetKeep()), KeepBackups: retentionFields("keep-backups", c.GetKeepBackups()),
 	}
 }
@@ -97,9 +108,11 @@ func (v *visit) scheduleRequest() (*metav1.SetScheduleRequest, error) {
 		if f.Backup != "" {
 			q.KeepBackups = cmp.Or(retentionRules(f.KeepBackups), q.GetKeep())
 		}
-		if !slices.ContainsFunc(intervalUnits, func(u intervalUnit) bool { return u.Suffix == f.Unit && u.Daily }) { // the form has hidden them
+		if !slices.ContainsFunc(intervalUnits, func(u intervalUnit) bool { return u.Suffix == f.Unit && u.Daily }) { // the form has hidden it
 			q.TimeOfDay = ""
-			q.TimeZone = ""
+		}
+		if f.Unit == "w" && f.Weekday != "" && f.Weekday != f.Weekdays()[0] {
+			q.TimeOfDay = f.Weekday + " " + cmp.Or(f.At, "00:00")
 		}
 	}
 	if f.Backup == noBackups {

@@ -50,7 +50,10 @@ func intervalText(c *metav1.Schedule) string {
 		out = "every " + unit.Name
 	}
 	if c.GetTimeOfDay() != "" {
-		out += " at " + c.GetTimeOfDay() + " " + c.GetTimeZone()
+		out += " at " + c.GetTimeOfDay()
+	}
+	if c.GetTimeZone() != "" {
+		out += " " + c.GetTimeZone()
 	}
 	return out
 }

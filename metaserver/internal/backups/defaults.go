@@ -290,6 +290,11 @@ func (b *Backups) SetDefault(ctx context.Context, q *DefaultRequest) (result Def
 		if err != nil {
 			return err
 		}
+		if !q.removes() {
+			if err := b.o.Catalog.Snapshots.Schedules.CheckLevel(d.template); err != nil {
+				return err
+			}
+		}
 		next, err := b.replaced(d)
 		if err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/labels"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
@@ -107,6 +108,9 @@ func (b *Backups) restoreSchedule(x *metastore.Tx, r *Revival, group []*Settings
 	subject := strings.Join(volumes, ",")
 	spec := b.Local(group[0].Schedule)
 	template, err := spec.Template()
+	if err == nil {
+		err = b.o.Catalog.Snapshots.Schedules.CheckLevel(template)
+	}
 	switch {
 	case err != nil:
 		r.skipped("schedule", subject, err.Error())
@@ -196,7 +200,10 @@ func everyText(s snapshots.ScheduleSpec) string {
 func ScheduleText(s snapshots.ScheduleSpec) string {
 	text := "every " + everyText(s)
 	if s.At != "" {
-		text += " at " + s.At + " " + s.Zone
+		text += " at " + s.At
+	}
+	if s.Zone != "" {
+		text += " " + s.Zone
 	}
 	text += ", keep " + s.Keep
 	if s.Repository != "" {
@@ -209,7 +216,10 @@ func ScheduleText(s snapshots.ScheduleSpec) string {
 func scheduleCommand(volumes string, s snapshots.ScheduleSpec) string {
 	text := fmt.Sprintf("ashlar volume snapshot schedule %s --every %s --keep %s", volumes, everyText(s), s.Keep)
 	if s.At != "" {
-		text += " --at " + s.At + " --time-zone " + s.Zone
+		text += " --at " + action.Quote(s.At)
+	}
+	if s.Zone != "" {
+		text += " --time-zone " + s.Zone
 	}
 	if s.Repository != "" {
 		text += " --backup " + names.Shell(s.Repository) + " --keep-backups " + s.KeepBackups

@@ -34,7 +34,7 @@ func Schedules(all []snapshots.ScheduleInfo) *metav1.ListSchedulesReply {
 	for _, c := range all {
 		m := &metav1.Schedule{
 			Volumes: c.Names, EverySeconds: uint64(c.Every / time.Second), Keep: c.Keep.String(),
-			LastUnixMs: c.NewestUnixMs, NextUnixMs: c.Due.UnixMilli(), Error: c.Failure, Paused: c.Paused,
+			LastUnixMs: c.NewestUnixMs, NextUnixMs: c.Due.UnixMilli(), Error: c.Failure, Paused: c.Paused, FollowsDefault: c.Follows(),
 		}
 		if k := c.Calendar; k != nil {
 			m.EveryMonths = uint32(k.Months)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -23,7 +24,7 @@ func (s *pendingSchedule) explainRetention(err error, volumes []string, replaces
 	}
 	command := "ashlar volume snapshot schedule " + strings.Join(volumes, ",") + " --every " + every
 	if s.At != "" {
-		command += " --at " + s.At
+		command += " --at " + action.Quote(s.At)
 	}
 	if s.Zone != "" {
 		command += " --time-zone " + s.Zone

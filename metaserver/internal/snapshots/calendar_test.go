@@ -20,6 +20,11 @@ func TestCalendarTimes(t *testing.T) {
 		{ScheduleRequest{Every: day, Zone: "America/Havana"}, "2021-03-13 12:00", "Mar 14 01:00 -0400, Mar 15 00:00 -0400, Mar 16 00:00 -0400"},
 		{ScheduleRequest{Every: 7 * day}, "2021-01-01 12:00", "Jan 4 00:00 +0000, Jan 11 00:00 +0000, Jan 18 00:00 +0000"},
 		{ScheduleRequest{Every: 7 * day, At: "23:00", Zone: la}, "2021-03-08 22:00", "Mar 8 23:00 -0800, Mar 15 23:00 -0700, Mar 22 23:00 -0700"},
+		{ScheduleRequest{Every: 7 * day, At: "sunday 02:30", Zone: berlin}, "2021-03-20 12:00", "Mar 21 02:30 +0100, Mar 28 03:00 +0200, Apr 4 02:30 +0200"},
+		{ScheduleRequest{Every: 14 * day, At: "Sat 02:00"}, "2021-01-01 12:00", "Jan 2 02:00 +0000, Jan 16 02:00 +0000, Jan 30 02:00 +0000"},
+		{ScheduleRequest{Every: 6 * time.Hour, Zone: berlin}, "2021-03-27 19:00", "Mar 28 00:00 +0100, Mar 28 06:00 +0200, Mar 28 12:00 +0200"},
+		{ScheduleRequest{Every: 2 * time.Hour, Zone: berlin}, "2021-03-28 01:00", "Mar 28 03:00 +0200, Mar 28 04:00 +0200, Mar 28 06:00 +0200"},
+		{ScheduleRequest{Every: time.Hour, Zone: berlin}, "2021-10-31 01:30", "Oct 31 02:00 +0200, Oct 31 02:00 +0100, Oct 31 03:00 +0100"},
 		{ScheduleRequest{Months: 1}, "2021-12-31 12:00", "Jan 1 00:00 +0000, Feb 1 00:00 +0000, Mar 1 00:00 +0000"},
 		{ScheduleRequest{Months: 3, At: "03:00", Zone: "Asia/Kolkata"}, "2021-01-01 02:00", "Jan 1 03:00 +0530, Apr 1 03:00 +0530, Jul 1 03:00 +0530"},
 	} {
@@ -55,7 +60,9 @@ func TestCalendarRefusals(t *testing.T) {
 	}{
 		{ScheduleRequest{Months: 13}, "specify 1 to 12"},
 		{ScheduleRequest{Every: time.Hour, At: "02:00"}, "whole days"},
-		{ScheduleRequest{Zone: "UTC"}, "whole days"},
+		{ScheduleRequest{Zone: "UTC"}, "needs an interval"},
+		{ScheduleRequest{Every: day, At: "Mon 02:00"}, "whole weeks"},
+		{ScheduleRequest{Every: 7 * day, At: "Samstag 02:00"}, "not a time of day"},
 		{ScheduleRequest{Every: day, At: "24:00"}, "not a time of day"},
 		{ScheduleRequest{Every: day, Zone: "Pacific Time"}, "not a time zone"},
 		{ScheduleRequest{Every: day, Zone: "Local"}, "not a time zone"},

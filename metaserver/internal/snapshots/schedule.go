@@ -51,7 +51,7 @@ func (c *Schedule) period(t time.Time) (start, end time.Time) {
 	t = t.Add(-delay)
 	start = t.Truncate(c.Every)
 	end = start.Add(c.Every)
-	if c.Calendar != nil {
+	if c.Calendar != nil && c.Calendar.isLocal(c.Every) {
 		start, end = c.Calendar.period(t, c.Every)
 	}
 	return start.Add(delay), end.Add(delay)
@@ -86,7 +86,7 @@ type ScheduleRequest struct {
 	// Months overrides Every.
 	Every  time.Duration
 	Months int
-	// At is a time of day, Zone an IANA name. Both may be empty.
+	// At is a time of day, with or without a weekday before it, and Zone an IANA name. Both may be empty.
 	At, Zone string
 	Keep     string
 	// Delete allows the schedule to delete snapshots that are currently kept.
@@ -236,6 +236,9 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 	if err != nil {
 		return nil, err
 	}
+	if err := cs.CheckLevel(c); err != nil {
+		return nil, err
+	}
 	err = cs.s.update(ctx, func(x *metastore.Tx) error {
 		if err := cs.resolve(c, p); err != nil {
 			return err
@@ -257,6 +260,9 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 			if err := p.CheckBackups(c); err != nil {
 				return err
 			}
+		}
+		if old := cs.Of(c.Volumes[0]); old != nil && !old.Follows() && slices.Equal(old.Volumes, c.Volumes) && old.Like(c) && len(e.spared) == 0 {
+			return nil
 		}
 		x = cs.spare(x, e.spared)
 		cs.leave(x, c.Volumes)

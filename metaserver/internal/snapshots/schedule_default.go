@@ -95,7 +95,7 @@ func (c *Schedule) Like(o *Schedule) bool {
 	if c.Every != o.Every || c.Keep != o.Keep || (c.Calendar == nil) != (o.Calendar == nil) || (c.Backup == nil) != (o.Backup == nil) {
 		return false
 	}
-	if k := c.Calendar; k != nil && (k.Months != o.Calendar.Months || k.Minute != o.Calendar.Minute || k.Zone != o.Calendar.Zone) {
+	if k := c.Calendar; k != nil && (k.Months != o.Calendar.Months || k.At() != o.Calendar.At() || k.Zone != o.Calendar.Zone) {
 		return false
 	}
 	return c.Backup == nil || c.Backup.Repository == o.Backup.Repository && c.Backup.Keep == o.Backup.Keep
