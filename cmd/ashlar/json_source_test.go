@@ -27,6 +27,7 @@ const cliPackage = "github.com/ashlar-storage/ashlar/internal/admin/cli"
 var jsonEncoders = map[string]int{
 	"(*" + cliPackage + ".invocation).Print": 0,
 	cliPackage + ".printJSON":                1,
+	cliPackage + ".withChanged":              0,
 	"encoding/json.Marshal":                  0,
 	"encoding/json.MarshalIndent":            0,
 	"(*encoding/json.Encoder).Encode":        0,
@@ -35,6 +36,7 @@ var jsonEncoders = map[string]int{
 // These functions of package cli encode a value that is not the command's output.
 const (
 	encodesCheckpoint   = "(*" + cliPackage + ".partFile).save"
+	encodesError        = cliPackage + ".printErrorJSON"
 	encodesArrayElement = "(" + cliPackage + ".changedRange).row"
 )
 
@@ -112,7 +114,7 @@ func cliDeclarations(t *testing.T) map[types.Object]*declaration {
 				function := info.Defs[n.Name].(*types.Func)
 				d := describeDeclaration(info, n)
 				_, isEncoder := jsonEncoders[function.FullName()]
-				if isEncoder || function.FullName() == encodesCheckpoint {
+				if isEncoder || function.FullName() == encodesCheckpoint || function.FullName() == encodesError {
 					d.encodes = nil
 				} else if function.FullName() == encodesArrayElement {
 					d.encodes[0] = types.NewSlice(d.encodes[0])

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/changed"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -124,6 +125,7 @@ func (f *follower) attempt(ctx context.Context, method string, args, reply any, 
 	switch {
 	case active(err):
 		f.c.answered(addr)
+		changed.Of(ctx).Read(trailer.Get(changed.Key))
 		f.c.listed(trailer.Get(MetaserversKey), trust.CallerOf(peer.NewContext(ctx, &from)).Secure)
 	case ctx.Err() != nil && !waits(args):
 		f.c.unanswered(addr, sent)

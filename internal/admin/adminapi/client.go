@@ -25,6 +25,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/changed"
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
@@ -144,6 +145,7 @@ func (c *client) post(ctx context.Context, method, name string, request, reply a
 	case err != nil:
 		return status.Error(codes.Unavailable, err.Error())
 	case resp.StatusCode == http.StatusOK && resp.Header.Get("Content-Type") == asProto:
+		changed.Of(ctx).Read(resp.Header.Values(changed.Key))
 		return proto.Unmarshal(body, reply.(proto.Message))
 	}
 	return c.responseError(resp, body)
@@ -151,7 +153,7 @@ func (c *client) post(ctx context.Context, method, name string, request, reply a
 
 // responseError returns the error for a response without a result. One without a Connect body usually comes from a proxy.
 func (c *client) responseError(resp *http.Response, body []byte) error {
-	var f errorBody
+	var f ErrorBody
 	_ = json.Unmarshal(body, &f) // without a known code, the response is not from a console
 	for code, known := range httpErrors {
 		if known.name == f.Code {

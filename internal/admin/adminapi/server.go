@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/changed"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -45,11 +46,16 @@ var codecs = map[string]codec{
 // Services are the services that the HTTP API forwards.
 var Services = []string{"ashlar.meta.v1.Admin", "ashlar.meta.v1.Trust", "ashlar.chunk.v1.Scrub"}
 
-// errorBody is the body of a response whose status is not 200.
-type errorBody struct {
+// ErrorBody is the body of a response whose status is not 200.
+type ErrorBody struct {
 	Code    string       `json:"code"`
 	Message string       `json:"message"`
 	Advice  []adviceBody `json:"advice,omitempty"`
+}
+
+// NewErrorBody returns the body for a code and a message, with the advice in the error of a call.
+func NewErrorBody(code codes.Code, message string, err error) ErrorBody {
+	return ErrorBody{httpErrors[code].name, message, adviceOf(err)}
 }
 
 // httpErrors maps each gRPC code to its Connect name and HTTP status.
@@ -84,7 +90,7 @@ func writeErrorWith(w http.ResponseWriter, httpStatus int, err error) {
 	st := status.Convert(err)
 	w.Header().Set("Content-Type", asJSON)
 	w.WriteHeader(httpStatus)
-	_ = json.NewEncoder(w).Encode(errorBody{httpErrors[st.Code()].name, st.Message(), adviceOf(err)}) // fails only if the caller is gone
+	_ = json.NewEncoder(w).Encode(NewErrorBody(st.Code(), st.Message(), err)) // fails only if the caller is gone
 }
 
 // IsCall reports whether a request is for one of the Services.
@@ -213,8 +219,12 @@ func (s *server) forward(w http.ResponseWriter, r *http.Request, m protoreflect.
 		return nil, err
 	}
 	reply := output.New().Interface()
+	ctx, tracker := changed.Track(ctx)
 	if err := conn.Invoke(ctx, r.URL.Path, request, reply); err != nil {
 		return nil, err
+	}
+	for _, v := range tracker.Values() {
+		w.Header().Set(changed.Key, v)
 	}
 	return c.encode(reply)
 }

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/changed"
 	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -50,6 +52,8 @@ type invocation struct {
 	// command is the command that runs, and args are its arguments.
 	command *cobra.Command
 	args    []string
+	// changes says whether the calls of the command have changed the metadata.
+	changes *changed.Tracker
 }
 
 // newGroup returns a command that only groups subcommands.
@@ -124,10 +128,10 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 		return fmt.Errorf("-o %q: choose table or json", o.output)
 	}
 	if o.timeout <= 0 {
-		return fmt.Errorf("--timeout %v: expected a positive duration, such as 15s", o.timeout)
+		return withCode(codes.InvalidArgument, fmt.Errorf("--timeout %v: expected a positive duration, such as 15s", o.timeout))
 	}
 	if err := checkArgs(c, args); err != nil {
-		return err
+		return withCode(codes.InvalidArgument, err)
 	}
 	ctx, cancel := context.WithTimeout(c.Context(), o.timeout)
 	defer cancel()
@@ -139,7 +143,11 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 	defer stderr.Stop()
 	inv := &invocation{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout, Patient: patient, command: c, args: args}
 	defer inv.close()
+	ctx, inv.changes = changed.Track(ctx)
 	err := f(ctx, inv, args)
+	if changes, known := inv.outcome(); err == nil && known && !changes && inv.interactive() {
+		inv.Err.Note("Nothing was changed.")
+	}
 	if inv.Console && isOutage(err) {
 		return &callError{fmt.Sprintf("%s\nAre the console at %s and its metaservers running? See --api.", status.Convert(err).Message(), inv.Meta[0]), err}
 	}

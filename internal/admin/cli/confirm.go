@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/storage/level"
+	"google.golang.org/grpc/codes"
 )
 
 // harm is what a command is about to do to a working machine, to hosts that are logged in, or for good to a volume.
@@ -95,7 +96,7 @@ func (inv *invocation) confirm(h harm) error {
 		inv.Err.Note("%s", advice)
 	}
 	if !inv.interactive() {
-		return errors.New("nothing was changed: to confirm, add --yes")
+		return withCode(codes.FailedPrecondition, errors.New("nothing was changed: to confirm, add --yes"))
 	}
 	_, _ = fmt.Fprintf(inv.Err, "\nNothing has been changed yet. To continue, type %q: ", h.Answer)
 	return expectLine(inv.command.Context(), inv.command.InOrStdin(), h.Answer)

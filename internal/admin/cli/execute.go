@@ -20,7 +20,10 @@ func Execute(ctx context.Context, root *cobra.Command, args []string) error {
 	}
 	WarnOfDroppedValues(root, args)
 	c, err := root.ExecuteContextC(ctx)
-	return CheckFailure(c, args, err)
+	if err = CheckFailure(c, args, err); err != nil && wantsJSON(c, args) {
+		return jsonError{err}
+	}
+	return err
 }
 
 // Report prints the error of Execute, which may be nil, and returns the exit status.
@@ -30,7 +33,11 @@ func Report(stderr io.Writer, err error) int {
 	}
 	exit := &ExitError{Status: 1, Err: err}
 	errors.As(err, &exit)
-	if exit.Err != nil {
+	switch {
+	case exit.Err == nil:
+	case errors.As(err, new(jsonError)):
+		printErrorJSON(stderr, err)
+	default:
 		fmt.Fprintf(stderr, "ashlar: %s\n", format.EscapeLines(err.Error()))
 	}
 	return exit.Status

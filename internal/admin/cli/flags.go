@@ -12,6 +12,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"google.golang.org/grpc/codes"
 )
 
 // sizeFlag is a flag whose value is a number of bytes.
@@ -83,7 +84,7 @@ func splitList(s string) []string {
 func parseDurationFlag(flag, text string) (time.Duration, error) {
 	d, err := format.ParseDuration(text)
 	if err != nil || d < time.Second {
-		return 0, fmt.Errorf("--%s %q: expected a duration with a unit, such as 30m, 12h or 90d", flag, text)
+		return 0, withCode(codes.InvalidArgument, fmt.Errorf("--%s %q: expected a duration with a unit, such as 30m, 12h or 90d", flag, text))
 	}
 	return d, nil
 }

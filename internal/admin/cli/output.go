@@ -14,6 +14,12 @@ import (
 // Print prints v as JSON with -o json, and otherwise calls table. The static type of v is the command's entry in
 // docs/reference/json.md, so it must not be an interface.
 func (inv *invocation) Print(v any, table func(io.Writer)) error {
+	if changed, known := inv.outcome(); known && inv.JSON {
+		var err error
+		if v, err = withChanged(v, changed); err != nil {
+			return err
+		}
+	}
 	if inv.JSON {
 		return printJSON(inv.Out, v)
 	}

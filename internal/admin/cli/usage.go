@@ -114,7 +114,7 @@ func explainFlagError(c *cobra.Command, err error) error {
 		why := cmp.Or(expectedValues[f.Value.Type()], errors.Unwrap(invalid).Error())
 		return &usageError{fmt.Sprintf("--%s %q: %s", f.Name, invalid.GetValue(), why), err}
 	}
-	return fmt.Errorf("%w: see %s --help", err, c.CommandPath())
+	return &usageError{fmt.Sprintf("%v: see %s --help", err, c.CommandPath()), err}
 }
 
 // expectedValues describes the types of flags whose own errors name a Go function.

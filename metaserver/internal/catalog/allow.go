@@ -41,8 +41,22 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant, c Consent) (*
 		if err != nil {
 			return false, err
 		}
-		return true, ts.allow(x, t, &next)
+		old := t.Grants[i]
+		if err := ts.allow(x, t, &next); err != nil {
+			return false, err
+		}
+		if ts.sameEntry(t.IQN, old, t.Grants[i]) {
+			x.Restates()
+		}
+		return true, nil
 	})
+}
+
+// sameEntry reports whether two entries differ at most in their stamps, and in how their secrets were sealed.
+func (ts *Targets) sameEntry(iqn string, a, b SealedGrant) bool {
+	x, errX := ts.secrets.open(iqn, a)
+	y, errY := ts.secrets.open(iqn, b)
+	return errX == nil && errY == nil && x == y && a.NoCHAP == b.NoCHAP
 }
 
 // updated returns the entry that results from a request g for the existing entry old. It keeps the binding, a host name that

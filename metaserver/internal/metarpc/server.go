@@ -19,6 +19,7 @@ import (
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/changed"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/addresses"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
@@ -319,6 +320,12 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	if info.FullMethod == metav1.Node_ShowReservations_FullMethodName { // a daemon asks this before it registers
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(levelKey, strconv.Itoa(int(t.Level)))) // it fails only if the caller is gone
 	}
+	var tracker *changed.Tracker
+	if metastore.EntryOf(ctx) != nil { // a call without an audit entry changes nothing
+		ctx, tracker = changed.Track(ctx)
+		call, _ := ctx.Value(namedCallKey{}).(namedCall)
+		tracker.Note(call.Name != "" && t.Applied(call.Request)) // what an earlier attempt has stored is no longer known
+	}
 	r, err := t.serveInScope(ctx, info.FullMethod, req, next)
 	if err == nil {
 		err = t.auditSecrets(ctx, r)
@@ -331,7 +338,7 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		// retries and finds it done.
 		return nil, s.notActive()
 	}
-	_ = grpc.SetTrailer(ctx, metadata.MD{metaserversKey: t.listedMetaservers()}) // it fails only if the caller is gone
+	_ = grpc.SetTrailer(ctx, metadata.MD{metaserversKey: t.listedMetaservers(), changed.Key: tracker.Values()}) // it fails only if the caller is gone
 	return r, nil
 }
 

@@ -13,6 +13,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/ashlar-storage/ashlar/internal/base/changed"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 )
 
@@ -27,6 +28,8 @@ type change struct {
 	key    string
 	record []byte // nil: delete
 	table  bool   // delete all records whose keys begin with key
+	// restated means that the record has the meaning of the one that it replaces.
+	restated bool
 }
 
 // Put stores v, encoded by Encode, under key in table.
@@ -151,7 +154,8 @@ type transaction struct {
 // commit retries a transaction until its outcome is known, the term is over, or etcd has not responded for
 // Options.Timeout. The caller holds the turn.
 func (s *Store) commit(ctx context.Context, b *Batch) error {
-	t := &transaction{s: s, then: s.thenOf(b), heard: time.Now()}
+	tracker := changed.Of(ctx)
+	t := &transaction{s: s, then: s.thenOf(b, tracker != nil), heard: time.Now()}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -169,11 +173,13 @@ func (s *Store) commit(ctx context.Context, b *Batch) error {
 			t.doubt = false
 			continue
 		case err == nil:
+			tracker.Note(b.differs(r))
 			return t.outcome(r)
 		case etcdclient.Refused(err) && !t.doubt:
 			return s.refused(err)
 		case etcdclient.Refused(err):
 			if settled, err := t.resolve(ctx, err); settled {
+				tracker.Note(err == nil)
 				return err
 			}
 		default:
@@ -256,7 +262,12 @@ func (t *transaction) has(r *clientv3.TxnResponse, step uint64) bool {
 	return len(kvs) == 1 && kvs[0].CreateRevision == t.s.o.Revision && value(r, 1) == strconv.FormatUint(t.s.txn.Load()+step, 10)
 }
 
-func (s *Store) thenOf(b *Batch) []clientv3.Op {
+// thenOf returns the operations of a batch. With previous, etcd returns the records that they replace.
+func (s *Store) thenOf(b *Batch, previous bool) []clientv3.Op {
+	var put []clientv3.OpOption
+	if previous {
+		put = append(put, clientv3.WithPrevKV())
+	}
 	then := make([]clientv3.Op, 0, len(b.ops))
 	for _, c := range b.ops {
 		switch {
@@ -265,7 +276,7 @@ func (s *Store) thenOf(b *Batch) []clientv3.Op {
 		case c.record == nil:
 			then = append(then, clientv3.OpDelete(s.key(c.key)))
 		default:
-			then = append(then, clientv3.OpPut(s.key(c.key), string(c.record)))
+			then = append(then, clientv3.OpPut(s.key(c.key), string(c.record), put...))
 		}
 	}
 	return then
