@@ -17,6 +17,9 @@ PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 BENCHSTAT_VERSION          := v0.0.0-20260929162123-406019bb8b68
 NFPM_VERSION               := v2.48.0
 GOLANGCI_LINT_VERSION      := 2.16.0
+# protoc-gen-connect-openapi generates the OpenAPI file, and oapi-codegen the client that tests it.
+CONNECT_OPENAPI_VERSION := v0.25.8
+OAPI_CODEGEN_VERSION    := v2.9.0
 # helm packages the chart of a release.
 HELM_VERSION := 4.2.0
 # versitygw is the S3 server of the tests.
@@ -29,7 +32,8 @@ AXE_VERSION := 4.14.1
 AXE_SHA256  := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
 AXE         := $(TOOLS)/axe.min.js
 
-TEST_TOOLS := $(AXE) $(TOOLS)/versitygw
+TEST_TOOLS := $(AXE) $(TOOLS)/versitygw $(TOOLS)/oapi-codegen
+GEN_TOOLS  := $(addprefix $(TOOLS)/protoc-gen-,go go-grpc connect-openapi)
 
 # The stamp becomes the version: see internal/machine/daemon/version.go. It is empty outside a git clone.
 STAMP ?= $(shell test -e .git && commit=$$(git log -1 --no-show-signature --format=%H,%ct 2>/dev/null) && \
@@ -72,7 +76,7 @@ run: build ## run a whole cluster on this machine (ashlar dev)
 	exec bin/ashlar dev $(ARGS)
 
 .PHONY: gen
-gen: $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## generate the Go code of api/**/*.proto (needs protoc)
+gen: $(GEN_TOOLS) ## generate the Go code and the OpenAPI file of api/**/*.proto (needs protoc)
 	bash scripts/gen.sh
 
 # The tests that check the generated files also write them: see internal/testsupport/reference.
@@ -237,7 +241,7 @@ profile:
 # ---- tools -------------------------------------------------------------------------------------------
 
 .PHONY: tools
-tools: $(LAYER) $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc $(TOOLS)/golangci-lint $(TOOLS)/ruff
+tools: $(LAYER) $(GEN_TOOLS) $(TOOLS)/golangci-lint $(TOOLS)/ruff
 
 .PHONY: clean
 clean: ## remove bin/
@@ -266,6 +270,10 @@ $(TOOLS)/protoc-gen-go:
 	GOBIN=$(TOOLS) $(GO) install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GEN_GO_VERSION)
 $(TOOLS)/protoc-gen-go-grpc:
 	GOBIN=$(TOOLS) $(GO) install google.golang.org/grpc/cmd/protoc-gen-go-grpc@$(PROTOC_GEN_GO_GRPC_VERSION)
+$(TOOLS)/protoc-gen-connect-openapi:
+	GOBIN=$(TOOLS) $(GO) install github.com/sudorandom/protoc-gen-connect-openapi@$(CONNECT_OPENAPI_VERSION)
+$(TOOLS)/oapi-codegen:
+	GOBIN=$(TOOLS) $(GO) install github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen@$(OAPI_CODEGEN_VERSION)
 $(TOOLS)/nfpm:
 	GOBIN=$(TOOLS) $(GO) install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
 $(TOOLS)/versitygw:

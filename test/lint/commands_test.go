@@ -125,7 +125,7 @@ func pbFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	err := filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || !strings.HasSuffix(p, ".pb.go") {
+		if err != nil || d.IsDir() || !strings.HasSuffix(p, ".pb.go") && d.Name() != "openapi.json" {
 			return err
 		}
 		b, err := os.ReadFile(p)
@@ -156,7 +156,7 @@ func TestGenerated(t *testing.T) {
 	if out, err := run(t, top, "bash", "scripts/gen.sh", dir); err != nil {
 		t.Fatalf("scripts/gen.sh: %v\n%s", err, out)
 	}
-	for _, sub := range []string{"api", "gateway"} {
+	for _, sub := range []string{"api", "gateway", "internal/admin/adminapi"} {
 		want := pbFiles(t, filepath.Join(dir, sub))
 		if len(want) == 0 {
 			t.Fatalf("scripts/gen.sh made nothing in %s", sub)

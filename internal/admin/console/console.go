@@ -354,6 +354,7 @@ func (c *Console) routes() http.Handler {
 	mux.HandleFunc("GET /", c.serve(page{name: "trouble", show: missing, public: true}))
 	mux.Handle("GET /static/{file}", http.FileServerFS(files))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	mux.HandleFunc("GET "+adminapi.OpenAPIPath, adminapi.ServeOpenAPI)
 	calls := adminapi.NewHandler(c.connect)
 	for _, service := range adminapi.Services {
 		mux.Handle("POST /"+service+"/", calls)

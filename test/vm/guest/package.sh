@@ -61,7 +61,7 @@ step_install() {
   say install
   apt install /mnt/old/ashlar_*.deb
   systemd-analyze verify --man=no ashlar.service 2>&1 | not grep .
-  ls /usr/share/man/man1/ashlar-setup.1.gz /usr/share/ashlar/ashlar.{rules.yml,dashboard.json}
+  ls /usr/share/man/man1/ashlar-setup.1.gz /usr/share/ashlar/ashlar.{rules.yml,dashboard.json} /usr/share/ashlar/openapi.json
   bash -c '. /usr/share/bash-completion/bash_completion && __load_completion ashlar && complete -p ashlar'
   not systemctl is-enabled ashlar
   systemctl start ashlar # before setup, this does nothing
