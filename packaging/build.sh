@@ -61,6 +61,7 @@ stage_files() {
   ashlar completion fish | put share/fish/vendor_completions.d/ashlar.fish
   put share/ashlar/ashlar.rules.yml <packaging/ashlar.rules.yml
   put share/ashlar/openapi.json <internal/admin/adminapi/openapi.json
+  put share/ashlar/site.schema.json <packaging/site.schema.json
   put share/ashlar/ashlar.dashboard.json <packaging/ashlar.dashboard.json
   for file in README.md CHANGELOG.md docs/*.* docs/*/*.md; do put "share/doc/ashlar/$file" <"$file"; done
   bash packaging/third-party.sh | gzip -9n | put share/doc/ashlar/third-party-licenses.gz

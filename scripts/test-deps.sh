@@ -20,6 +20,8 @@ suite=${1-}
 declare -A packages=(
   # the race detector, generated code and the repository's checks
   [gcc]=gcc [libc6-dev]=/usr/include/stdlib.h [git]=git [protobuf-compiler]=protoc [prometheus]=promtool
+  # the manual's playbook
+  [ansible-core]=ansible-playbook
   # initiators and other peers
   [libiscsi-bin]=iscsi-ls [libiscsi-dev]=/usr/include/iscsi/iscsi.h [tgt]=tgtd [sg3-utils]=sg_inq [open-isns-server]=isnsd
   [qemu-utils]=qemu-img [qemu-block-extra]='/usr/lib/*/qemu/block-iscsi.so'

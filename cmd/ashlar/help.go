@@ -21,7 +21,7 @@ var helpGroups = map[string][]helpGroup{
 		{"Machines and disks", []string{"disk", "machine", "pool"}},
 		{"Volumes and hosts", []string{"host", "session", "target", "volume"}},
 		{"Backups and recovery", []string{"backup", "recover", "repository", "standby"}},
-		{"Administration", []string{"cluster", "context", "top", "user"}},
+		{"Administration", []string{"apply", "cluster", "config", "context", "top", "user"}},
 	},
 	"ashlar cluster": {
 		{"Inspect", []string{"events", "report", "space", "status", "tasks"}},

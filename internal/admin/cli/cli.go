@@ -37,6 +37,6 @@ func Commands() []*cobra.Command {
 		statusCommand(), recoverCommand(), volumeCommand(), hostCommand(), targetCommand(), sessionCommand(), topCommand(),
 		backupCommand(), repositoryCommand(), standbyCommand(), workerCommand(),
 		clusterCommand(), metadataCommand(), poolCommand(), chunkserverCommand(), gatewayCommand(), copysetCommand(),
-		machineCommand(), diskCommand(), userCommand(), contextCommand(),
+		machineCommand(), diskCommand(), userCommand(), contextCommand(), configCommand(), applyCommand(),
 	}
 }

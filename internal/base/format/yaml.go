@@ -13,7 +13,12 @@ import (
 
 // ParseYAML parses a YAML file with one document, in UTF-8 or UTF-16. It returns nil for a file without content. An error
 // never quotes the file, which may contain secrets.
-func ParseYAML(path string, content []byte) (root *yaml.Node, err error) {
+func ParseYAML(path string, content []byte) (*yaml.Node, error) {
+	return ParseLargeYAML(path, content, valuesMax)
+}
+
+// ParseLargeYAML is ParseYAML with another limit on the number of values.
+func ParseLargeYAML(path string, content []byte, limit int) (root *yaml.Node, err error) {
 	text, err := DecodeText(content)
 	if err != nil {
 		return nil, fmt.Errorf("%s %w", path, err)
@@ -32,9 +37,9 @@ func ParseYAML(path string, content []byte) (root *yaml.Node, err error) {
 			continue
 		case root != nil:
 			return nil, fmt.Errorf("%s:%d: a second YAML document begins here: only one is allowed", path, doc.Line)
-		case expandedValues(&doc, valuesMax) > valuesMax:
+		case expandedValues(&doc, limit) > limit:
 			return nil, fmt.Errorf("%s has more than %d values, counting those that its aliases (*NAME) repeat: check that it is the right file, "+
-				"and that no alias refers to itself", path, valuesMax)
+				"and that no alias refers to itself", path, limit)
 		}
 		root = doc.Content[0]
 	}

@@ -16,6 +16,9 @@
 //
 // With -allowed it has a row for each number of access entries, made on four targets, 32 at a time: how long that took, and
 // the largest size of etcd's file meanwhile.
+//
+// With -apply it measures only site files, each on a new cluster: "ashlar apply" of that many volumes in host groups of 50, its
+// second run, and "ashlar config show".
 package main
 
 import (
@@ -50,6 +53,7 @@ func run(ctx context.Context, args []string) error {
 	volumes := f.String("volumes", "100,1000,10000", "numbers of volumes, rising")
 	sessions := f.String("sessions", "10,2000", "numbers of sessions, rising")
 	allowed := f.String("allowed", "", "numbers of initiators to allow, such as 10000")
+	applied := f.String("apply", "", "numbers of volumes in a site file, such as 1000,10000")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
@@ -65,7 +69,14 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	perApplied, err := harness.Numbers(*applied)
+	if err != nil {
+		return err
+	}
 	options := cluster.Options{Binary: binary, Volume: "demo=64MiB"}
+	if len(perApplied) > 0 {
+		return table(ctx, perApplied, "volumes", "apply | again | config show", func(ctx context.Context, n int) error { return applySite(ctx, options, n) })
+	}
 	return harness.WithCluster(ctx, "scale", options, func(c *cluster.Cluster, admin metav1.AdminClient) error {
 		b := &bench{c: c, admin: admin}
 		return errors.Join(
