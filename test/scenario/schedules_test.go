@@ -146,7 +146,10 @@ func TestRestoreIntoTheSameDisk(t *testing.T) {
 		target := bind()
 		s.run("backup create vm-1 --wait")
 		s.run("backup restore vm-1@latest --to vm-1-restored --wait")
-		s.run("backup verify vm-1@latest --data --wait")
+		s.run("backup restore vm-1@latest --into vm-1 --wait")
+		if same := bind(); same != target {
+			t.Errorf("after a restore in place, the target is %q, and was %q", same, target)
+		}
 		s.run("volume unbind --yes vm-1")
 		s.run("volume delete vm-1 --now --with-snapshots")
 		s.run("backup restore vm-1@latest --keep-identity --wait")

@@ -59,7 +59,8 @@ Several volumes are rolled back together, or not at all.
 SNAPSHOT is the NAME of the volumes' own snapshot, or OTHER[,OTHER...]@NAME with
 one other volume for each. No data is copied, unless the other volume is stored
 in other copysets. The volume is then filled from the snapshot while hosts use
-it: see "ashlar volume fill".
+it: see "ashlar volume fill". A rollback during a fill ends it, and the saved
+snapshot then lacks the unfilled blocks.
 
 The command refuses while a host has not logged out, also if its connection is
 broken, because its cache would corrupt the restored content. docs/hosts.md has
