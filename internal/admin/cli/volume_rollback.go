@@ -67,7 +67,7 @@ broken, because its cache would corrupt the restored content. docs/hosts.md has
 the steps for a host that stays logged in.`
 	c.Example = "  ashlar volume rollback vm-1 --to before-upgrade\n  ashlar volume rollback db,db-log --to monday\n" +
 		"  ashlar volume rollback test,test-log --to db,db-log@monday"
-	c.Flags().StringVar(&to, "to", "", "the `SNAPSHOT`: its NAME, or OTHER[,OTHER...]@NAME")
+	c.Flags().Var(ListFlag(&to), "to", "the `SNAPSHOT`: its NAME, or OTHER[,OTHER...]@NAME")
 	c.Flags().BoolVar(&q.Attached, "attached", false, attachedUsage)
 	c.Flags().StringVar(&q.KeepAs, "keep-as", "", keepAsUsage)
 	requireFlag(c, "to")
