@@ -262,7 +262,7 @@ func TestRollbackToOtherVolume(t *testing.T) {
 		r.has("test", "b"+backedUp[1:])
 		r.run("volume rollback test,small --to kept")
 		r.has("test", "awaaaaaaaaaa000w")
-		r.has("small", "w000")
+		r.has("small", "w")
 	})
 }
 

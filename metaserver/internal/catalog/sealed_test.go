@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -54,7 +55,9 @@ func TestResealListedGrants(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	record, exposed := sealer(newKey, oldKey).Sealer.Reseal(SealedTables()[0], iqn, record)
+	tables := SealedTables()
+	targets := tables[slices.IndexFunc(tables, func(t seal.Table) bool { return t.Name == targetTable })]
+	record, exposed := sealer(newKey, oldKey).Sealer.Reseal(targets, iqn, record)
 	var target TargetRecord
 	if err := json.Unmarshal(record, &target); err != nil {
 		t.Fatal(err)
