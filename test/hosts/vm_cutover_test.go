@@ -42,7 +42,8 @@ func TestVMCutOver(t *testing.T) {
 			e2e.Must(t, os.Rename(share+"/new", share+"/attach.sh"))
 		case "step: mounted":
 			took := e2e.Elapsed(began)
-			if t.Logf("the cut-over took %v", took.Round(time.Second/10)); took > time.Minute {
+			t.Logf("the cut-over took %v", took.Round(time.Second/10))
+			if took > time.Minute {
 				t.Error("that is more than a minute")
 			}
 		}

@@ -121,7 +121,8 @@ func TestSilentSource(t *testing.T) {
 		}
 		began := time.Now()
 		w.on("read", 0, nil)
-		if r.mustFetch(0, blockSize); time.Since(began) > 0 {
+		r.mustFetch(0, blockSize)
+		if time.Since(began) > 0 {
 			t.Error("a fetch has waited for the bandwidth limit")
 		}
 		r.mustEnd(w, time.Minute)

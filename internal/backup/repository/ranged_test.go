@@ -199,7 +199,8 @@ func TestIndexCacheIsBounded(t *testing.T) {
 	if size := len(c.entries) * x.memory(); size > indexCacheMax || load("used", nil) || !load("x", nil) {
 		t.Errorf("the cache has %d bytes, or not the indexes that were used last", size)
 	}
-	if load("canceled", context.Canceled); !load("canceled", errors.New("away")) || !load("canceled", nil) {
+	load("canceled", context.Canceled)
+	if !load("canceled", errors.New("away")) || !load("canceled", nil) {
 		t.Error("a temporary error was cached")
 	}
 }

@@ -68,7 +68,8 @@ func TestRefusals(t *testing.T) {
 	} {
 		a := &metav1.SanAccess{Url: c.url, Login: c.login, Initiator: testInitiator, Key: testKey}
 		_, err := san.client.Server().Reserve(t.Context(), a)
-		if wantError(t, err, c.want); status.Code(err) != c.code || strings.Contains(err.Error(), "hidden") {
+		wantError(t, err, c.want)
+		if status.Code(err) != c.code || strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%v; want the code %v, and no secret", err, c.code)
 		}
 		if got := san.scan(a); len(got.GetLuns()) != 0 || !slices.Equal(got.GetProblems(), []string{status.Convert(err).Message()}) {

@@ -128,7 +128,8 @@ func TestOtherInitiator(t *testing.T) {
 	host.register(7)
 	_, err = source.Reserved(t.Context())
 	for _, err := range []error{err, readBlock(t, source, 0), source.Reserve(t.Context())} {
-		if wantError(t, err, "key 0x7"); !errors.Is(err, fill.ErrChanged) {
+		wantError(t, err, "key 0x7")
+		if !errors.Is(err, fill.ErrChanged) {
 			t.Errorf("%v does not stop the fill", err)
 		}
 	}
@@ -161,7 +162,8 @@ func TestRestart(t *testing.T) {
 
 	must(t, san.Stop())
 	err = readBlock(t, source, 0)
-	if wantError(t, err, san.URL()+": cannot connect"); errors.Is(err, fill.ErrChanged) || errors.Is(err, fill.ErrUnreadable) {
+	wantError(t, err, san.URL()+": cannot connect")
+	if errors.Is(err, fill.ErrChanged) || errors.Is(err, fill.ErrUnreadable) {
 		t.Errorf("%v is not retried", err)
 	}
 	must(t, san.Start(t.Context()))
@@ -204,7 +206,8 @@ func TestAnotherLUN(t *testing.T) {
 			san.admin("--mode logicalunit --op new --tid 1 --lun 1 -b " + san.Image)
 			san.admin("--mode logicalunit --op update --tid 1 --lun 1 --params " + c.params)
 			err := readBlock(t, source, 0)
-			if wantError(t, err, c.want); errors.Is(err, fill.ErrChanged) != c.changed {
+			wantError(t, err, c.want)
+			if errors.Is(err, fill.ErrChanged) != c.changed {
 				t.Errorf("%v: stops the fill: want %v", err, c.changed)
 			}
 		})
@@ -275,7 +278,8 @@ func TestFaultyReads(t *testing.T) {
 			}
 		})
 		err := readBlock(t, source, 0)
-		if wantError(t, err, want); errors.Is(err, fill.ErrUnreadable) || errors.Is(err, fill.ErrChanged) {
+		wantError(t, err, want)
+		if errors.Is(err, fill.ErrUnreadable) || errors.Is(err, fill.ErrChanged) {
 			t.Errorf("%v is not retried", err)
 		}
 		relay.response.Store(nil)
