@@ -112,7 +112,11 @@ func (c *Credentials) Start(ctx context.Context, kept *State, restored bool) err
 		}
 	}
 	// This machine's list is about to be replaced, and may be from another history than its revision suggests.
-	return c.Revocations.merge(ctx, slices.Concat(kept.Revoked, without(c.State().Revoked, kept.Revoked)))
+	// It is merged by itself, because the marks in the State would hide what it says about a retired id.
+	if err := c.Revocations.merge(ctx, kept.Revoked); err != nil {
+		return err
+	}
+	return c.Revocations.merge(ctx, c.State().Revoked)
 }
 
 // reconcile revokes all invitations, sign-ins and former tokens of restored metadata, and the tokens and passwords that are not in valid.

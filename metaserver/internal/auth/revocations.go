@@ -23,8 +23,9 @@ import (
 //  1. The transaction that revokes a token, a password or a machine adds its id to State.Revoked. No id becomes valid again,
 //     so lists are merged without any order, and a disk may return at any later time.
 //  2. After a restore, a disk's list is replaced only when it has been merged.
-//  3. A list revokes only what the restore has brought back (Restored.Inherited). It never revokes the machine that restored the
-//     metadata, or a member of etcd, so root on that machine keeps its access.
+//  3. A list revokes only what a restore has brought back (Restored.Inherited), also if a user's token has had another id since
+//     (User.Retired). It never revokes the machine that restored the metadata, or a member of etcd, so root on that machine keeps
+//     its access.
 //  4. Inherited tokens and passwords are refused until a majority of each copyset has been heard. That includes a disk that
 //     was running at the time of any revocation at which a copyset had a quorum. Newer credentials work immediately.
 //  5. A report never waits for etcd, because heartbeats carry it.
@@ -153,11 +154,11 @@ func (rs *Revocations) merge(ctx context.Context, ids []uint64) error {
 	ids = without(ids[max(len(ids)-revokedMax, 0):], rs.indispensable(restored))
 	revoked := map[uint64]bool{}
 	for _, id := range ids {
-		_, revoked[id] = slices.BinarySearch(restored.Inherited, id)
+		revoked[id] = restored.inherits(id)
 	}
 
 	for _, u := range c.Users.List() {
-		if !slices.ContainsFunc(u.ids(), func(id uint64) bool { return revoked[id] }) {
+		if !u.tokenRevokedBy(revoked) && !u.passwordRevokedBy(revoked) {
 			continue
 		}
 		if err := c.update(ctx, func(x *metastore.Tx) error { rs.revokeUser(x, u.Name, revoked); return nil }); err != nil {
@@ -198,6 +199,19 @@ func (rs *Revocations) indispensable(restored *Restored) (ids []uint64) {
 	return ids
 }
 
+// tokenRevokedBy reports whether a list revokes the user's token. revoked maps each of its ids to whether it is inherited.
+func (u *User) tokenRevokedBy(revoked map[uint64]bool) bool {
+	return revoked[u.tokenID()] || slices.ContainsFunc(u.Retired, func(r RetiredID) bool {
+		_, listed := revoked[r.ID]
+		_, marked := revoked[r.Mark]
+		return listed && !marked
+	})
+}
+
+func (u *User) passwordRevokedBy(revoked map[uint64]bool) bool {
+	return u.password != nil && revoked[u.password.ID]
+}
+
 // revokeUser removes a user whose token is revoked, or else a revoked password.
 func (rs *Revocations) revokeUser(x *metastore.Tx, name string, revoked map[uint64]bool) {
 	us := rs.c.Users
@@ -206,12 +220,12 @@ func (rs *Revocations) revokeUser(x *metastore.Tx, name string, revoked map[uint
 	switch {
 	case old == nil:
 		return
-	case revoked[old.tokenID()]:
+	case old.tokenRevokedBy(revoked):
 		us.ends(x, old)
 		us.replace(x, old, nil)
 		outcome.Kept = slices.DeleteFunc(slices.Clone(outcome.Kept), func(kept string) bool { return kept == name })
 		outcome.Removed = withName(outcome.Removed, name)
-	case old.password != nil && revoked[old.password.ID]:
+	case old.passwordRevokedBy(revoked):
 		next := *old
 		next.Unsealed, next.password, next.SignIns = nil, nil, nil
 		us.replace(x, old, &next)
@@ -255,8 +269,11 @@ func (rs *Revocations) step(ctx context.Context) error {
 }
 
 // suspends reports whether a token or password has to wait for the disks. r may be nil.
-func (r *Restored) suspends(id uint64) bool {
-	if r == nil || !r.Unconfirmed {
+func (r *Restored) suspends(id uint64) bool { return r.inherits(id) && r.Unconfirmed }
+
+// inherits reports whether the restore has brought an id back. r may be nil.
+func (r *Restored) inherits(id uint64) bool {
+	if r == nil {
 		return false
 	}
 	_, inherited := slices.BinarySearch(r.Inherited, id)

@@ -35,11 +35,13 @@ type User struct {
 	Expired bool `json:"expired,omitempty"`
 	// RenewedUnixMs is when ExpiresUnixMs was last set, or 0 if that was at the creation.
 	RenewedUnixMs int64 `json:"renewed_unix_ms,omitempty"`
-	// Narrowed is a random text that changes whenever the token loses rights; see user_change.go. It and Former are set from
-	// level.TokenChanges on.
+	// Narrowed is a random text that changes whenever the token loses rights; see user_change.go. It, Former and Retired are set
+	// from level.TokenChanges on.
 	Narrowed string `json:"narrowed,omitempty"`
 	// Former are the replaced tokens whose overlap has not ended.
 	Former []FormerToken `json:"former,omitempty"`
+	// Retired has the user's earlier token ids that a restore had brought back.
+	Retired []RetiredID `json:"retired,omitempty"`
 	// Unsealed is the password hash in an old record; see stored_old.go.
 	Unsealed *PasswordHash `json:"password,omitempty"`
 	SignIns  []SignIn      `json:"sign_ins,omitempty"`
@@ -186,6 +188,7 @@ func (us *Users) replace(x *metastore.Tx, old, u *User) {
 		s := us.c.State().next(us.c.o.Now())
 		s.Valid = s.Valid.with(valid, revoked)
 		s.revoke(without(revoked, valid)...)
+		s.revoke(without(u.marks(), old.marks())...) // after their ids, so that a full list drops those first
 		us.c.put(x, s)
 	}
 }

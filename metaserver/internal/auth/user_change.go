@@ -16,8 +16,8 @@ import (
 // id and gives it a new one (User.Narrowed), and a restore treats the older record like that of a replaced token. A former
 // token has no valid id: its overlap ends with any restore.
 //
-// A list of revoked ids can no longer reach a restored token once its id has changed. So no id changes until the restore
-// is confirmed; see invariant 4 in revocations.go.
+// A restored token waits for the disks by its id, so no id changes until the restore is confirmed; see invariant 4 in
+// revocations.go. A disk that returns later finds the user by the earlier id (User.Retired).
 
 // formerMax bounds the former tokens of a user.
 const formerMax = 8
@@ -27,6 +27,32 @@ type FormerToken struct {
 	// Token is the SHA-256 of the token (trust.SecretSum).
 	Token         string `json:"token"`
 	ExpiresUnixMs int64  `json:"expires_unix_ms"`
+}
+
+// RetiredID is the id of a restored token that has since been rotated or has lost rights. That change has revoked it, together with
+// the random id Mark. A list that has ID without Mark therefore reports another revocation: one that the restore has lost.
+type RetiredID struct {
+	ID   uint64 `json:"id"`
+	Mark uint64 `json:"mark"`
+}
+
+// retired returns the Retired of a user whose token id is about to change.
+func (us *Users) retired(old *User) []RetiredID {
+	if !us.c.lastRestore().inherits(old.tokenID()) {
+		return old.Retired
+	}
+	return append(slices.Clip(old.Retired), RetiredID{ID: old.tokenID(), Mark: credentialID([]byte(trust.NewSecret()))})
+}
+
+// marks returns the marks of the retired ids. u may be nil.
+func (u *User) marks() (ids []uint64) {
+	if u == nil {
+		return nil
+	}
+	for _, r := range u.Retired {
+		ids = append(ids, r.Mark)
+	}
+	return ids
 }
 
 // formerAt returns a copy of the former tokens that are valid at a time in Unix milliseconds.
@@ -106,7 +132,7 @@ func (us *Users) Set(ctx context.Context, name string, q UserChange) (changed bo
 			if err := us.checkNewID(old, "a lower role or an earlier expiry"); err != nil {
 				return err
 			}
-			u.Narrowed = trust.SecretSum(trust.NewSecret())
+			u.Narrowed, u.Retired = trust.SecretSum(trust.NewSecret()), us.retired(old)
 		}
 		if u.narrows(old) || q.EndOverlap && len(old.Former) > 0 {
 			us.ends(x, old)
@@ -154,6 +180,7 @@ func (us *Users) Rotate(ctx context.Context, name string, overlap time.Duration,
 		}
 		now := us.c.majorityTime()
 		u := *old
+		u.Retired = us.retired(old)
 		u.SignIns = slices.DeleteFunc(slices.Clone(u.SignIns), func(s SignIn) bool { return s.ByToken })
 		u.Former = u.formerAt(now.UnixMilli())
 		if overlap > 0 && !old.expired(now.UnixMilli()) {

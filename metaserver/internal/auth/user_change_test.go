@@ -174,3 +174,57 @@ func TestNoNewID(t *testing.T) {
 		refused("after a restore")
 	})
 }
+
+// TestLateDiskRevokesChangedToken: a list from before a restore removes a user whose token has another id by now. The lists
+// that know of that change do not.
+func TestLateDiskRevokesChangedToken(t *testing.T) {
+	t.Parallel()
+	changes := map[string]func(b *bench, token string) (tokens []string){
+		"rotated": func(b *bench, token string) []string { return []string{token, b.rotate("anna", day)} },
+		"earlier expiry": func(b *bench, token string) []string {
+			b.set("anna", UserChange{Life: new(day)})
+			return []string{token}
+		},
+		"both, and another restore": func(b *bench, _ string) []string {
+			b.set("anna", UserChange{Life: new(day)})
+			b.backup()(b.State())
+			return []string{b.rotate("anna", day)}
+		},
+	}
+	returns := map[string]func(b *bench, list []uint64){
+		"a data disk": func(b *bench, list []uint64) {
+			b.restart(b.State(), false)
+			b.Revocations.Hear(Keeper{Chunkserver: 9}, &RevocationsReport{Sum: 1, HasIDs: true, IDs: list})
+			b.must(b.Revocations.step(b.t.Context()))
+		},
+		"the active metaserver": func(b *bench, list []uint64) { b.restart(&State{Revoked: list}, false) },
+	}
+	for name, change := range changes {
+		for keeper, report := range returns {
+			t.Run(name+"/"+keeper, func(t *testing.T) {
+				simnet.Test(t, func(t *testing.T) {
+					b := newBench(t)
+					token := b.user("anna")
+					restore := b.backup()
+					b.must(b.Users.Remove(t.Context(), "anna"))
+					lost := b.State().Revoked
+					restore(&State{})
+
+					tokens := change(b, token)
+					report(b, b.State().Revoked)
+					for _, token := range tokens {
+						b.wantRank("after a current list", token, trust.Viewer)
+					}
+					report(b, lost)
+					for _, token := range tokens {
+						b.wantRank("after the late list", token, trust.NoRank)
+					}
+
+					token = b.user("anna")
+					report(b, lost)
+					b.wantRank("a new user of that name", token, trust.Viewer)
+				})
+			})
+		}
+	}
+}
