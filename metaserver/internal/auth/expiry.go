@@ -16,7 +16,7 @@ import (
 const (
 	// tokenEndsSoon is how long before its expiry a token raises an alarm, but at most for the last third of its life.
 	tokenEndsSoon = 14 * 24 * time.Hour
-	// tokenEndedShown is how long an expired token raises one.
+	// tokenEndedShown is how long an expired token raises one, with the same bound.
 	tokenEndedShown = 7 * 24 * time.Hour
 )
 
@@ -39,7 +39,7 @@ func (us *Users) Problems() (out []alarm.Alarm) {
 	for _, u := range us.List() {
 		ends := time.UnixMilli(u.ExpiresUnixMs)
 		switch left := ends.Sub(now); {
-		case u.ExpiresUnixMs == 0 || left < -tokenEndedShown:
+		case u.ExpiresUnixMs == 0 || left < -min(tokenEndedShown, u.life()/3):
 		case u.expired(now.UnixMilli()):
 			out = append(out, alarm.TokenEnded.Raise(alarm.With{"user": u.Name, "time": action.Time(ends, action.Date)}))
 		case left < min(tokenEndsSoon, u.life()/3):

@@ -72,6 +72,8 @@ func TestTokenAlarms(t *testing.T) {
 		}
 		after(47 * time.Hour)
 		after(2*time.Hour, "token-ends of user anna")
+		after(46*time.Hour, "token-ended of user anna")
+		after(2 * time.Hour)
 	})
 }
 
