@@ -3,7 +3,6 @@ package adminapi
 import (
 	"context"
 	"encoding/hex"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -72,7 +71,7 @@ func HostOf(v *metav1.Volume, initiator string) string {
 func Unbind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, from string, confirmed bool) (*metav1.UnbindVolumeReply, error) {
 	t, err := admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: BindingTarget(v)})
 	if status.Code(err) == codes.NotFound {
-		return nil, fmt.Errorf("volume %s is not bound to any host", v.GetName())
+		return nil, status.Errorf(codes.NotFound, "volume %s is not bound to any host", v.GetName())
 	}
 	if err != nil {
 		return nil, err
@@ -81,7 +80,7 @@ func Unbind(ctx context.Context, admin metav1.AdminClient, v *metav1.Volume, fro
 		return from == "" || strings.EqualFold(from, i.GetName()) || strings.EqualFold(from, HostOf(v, i.GetName()))
 	}
 	if from != "" && !slices.ContainsFunc(t.GetInitiators(), meant) {
-		return nil, fmt.Errorf("volume %s is not bound to %s", v.GetName(), from)
+		return nil, status.Errorf(codes.NotFound, "volume %s is not bound to %s", v.GetName(), from)
 	}
 	return admin.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: v.GetName(), Host: from, AllowPending: true, Confirmed: &confirmed})
 }

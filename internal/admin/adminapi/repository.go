@@ -3,7 +3,6 @@ package adminapi
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -35,10 +34,10 @@ func CheckNewRepository(ctx context.Context, admin metav1.AdminClient, q *metav1
 	}
 	for _, other := range r.GetRepositories() {
 		if other.GetName() == q.GetName() {
-			return fmt.Errorf("repository %s already exists, at %s: choose another name", other.GetName(), other.GetUrl())
+			return status.Errorf(codes.AlreadyExists, "repository %s already exists, at %s: choose another name", other.GetName(), other.GetUrl())
 		}
 		if strings.TrimRight(other.GetUrl(), "/") == strings.TrimRight(q.GetAccess().GetUrl(), "/") && other.GetEndpoint() == q.GetAccess().GetEndpoint() {
-			return fmt.Errorf("%s has already been added, as repository %s", other.GetUrl(), other.GetName())
+			return status.Errorf(codes.AlreadyExists, "%s has already been added, as repository %s", other.GetUrl(), other.GetName())
 		}
 	}
 	probe := proto.CloneOf(q)

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
@@ -92,7 +94,7 @@ func findDisk(list *metav1.ListDisksReply, arg string) (*metav1.Disk, error) {
 	})
 	switch len(found) {
 	case 0:
-		return nil, fmt.Errorf("there is no disk with the ID or serial number %q: see ashlar disk list", arg)
+		return nil, status.Errorf(codes.NotFound, "there is no disk with the ID or serial number %q: see ashlar disk list", arg)
 	case 1:
 		return found[0], nil
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -194,7 +196,7 @@ func machineShow() *cobra.Command {
 	c := newCommand("show MACHINE", "Show a machine with its daemons and disks", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		m, err := findMachine(ctx, inv, args[0])
 		if m == nil {
-			return cmp.Or(err, fmt.Errorf("there is no machine %q: see ashlar machine list", args[0]))
+			return cmp.Or(err, status.Errorf(codes.NotFound, "there is no machine %q: see ashlar machine list", args[0]))
 		}
 		o := newMachinesOut([]*metav1.Machine{m})[0]
 		return inv.Print(o, o.table)

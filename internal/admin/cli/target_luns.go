@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -147,7 +149,7 @@ func (inv *invocation) lunsToUnmap(ctx context.Context, args []string, lun uint3
 		}
 		i := slices.IndexFunc(t.GetLuns(), func(l *metav1.LUN) bool { return l.GetVolume() == volume })
 		if i < 0 {
-			return nil, fmt.Errorf("target %s has no volume %q: see ashlar target show %[1]s", adminapi.TargetName(t), volume)
+			return nil, status.Errorf(codes.NotFound, "target %s has no volume %q: see ashlar target show %[1]s", adminapi.TargetName(t), volume)
 		}
 		luns = append(luns, t.GetLuns()[i].GetLun())
 	}
