@@ -77,6 +77,12 @@ sub execute {
     return PVE::Tools::run_command([map { untaint($_) } @$command], %options);
 }
 
+# message returns the text in a line of the program's stderr. An error is in JSON, and its text stays in UTF-8.
+sub message {
+    my ($line) = @_;
+    return eval { JSON::PP->new->decode($line)->{message} } // $line;
+}
+
 # ashlar runs an operation and returns its result. %flags without a value are left out; "input" is the standard input.
 sub ashlar {
     my ($storeid, $scfg, $operation, %flags) = @_;
@@ -96,7 +102,7 @@ sub ashlar {
         execute(
             [@COMMAND, $operation, '-o', 'json', map { length $flags{$_} ? "--$_=$flags{$_}" : () } sort keys %flags],
             outfunc => sub { $output .= $_[0] },
-            errfunc => sub { push @messages, $_[0] =~ s/\Aashlar: //r },
+            errfunc => sub { push @messages, message($_[0]) },
             defined $input ? (input => $input) : (),
             $operation eq 'import' ? () : (timeout => $timeout + 5),    # in case the program itself hangs
         );

@@ -242,6 +242,9 @@ func (n *pveNode) refuses(message string, call ...any) {
 	if reply.Error == "" || !strings.Contains(reply.Warnings+reply.Error, message) {
 		n.t.Fatalf("%s: %v: got %+v, want the error %q", n.name, call, reply, message)
 	}
+	if strings.Contains(reply.Error, `{"code":`) {
+		n.t.Fatalf("%s: %v: the error is JSON: %s", n.name, call, reply.Error)
+	}
 	n.t.Logf("%v: %s%s", call[0], reply.Warnings, reply.Error)
 }
 
