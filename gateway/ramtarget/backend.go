@@ -47,9 +47,9 @@ func (m ramBackend) CompareAndWrite(_ context.Context, off int64, compare, write
 	return mismatch, err
 }
 
-// Allocated implements backend.Backend. Every block counts as allocated.
-func (ramBackend) Allocated(_ context.Context, _, length int64) (bool, int64, error) {
-	return true, length, nil
+// Allocation implements backend.Backend. Every block counts as allocated.
+func (ramBackend) Allocation(_ context.Context, _, length int64) ([]backend.Run, error) {
+	return []backend.Run{{Length: length, Allocated: true}}, nil
 }
 
 // slow adds latency to the reads and writes of a backend and hides its backend.NonBlocking methods. It meters them as the

@@ -2,6 +2,7 @@
 // volume. It is independent of transports and of individual commands.
 //
 //	backend.go                the Backend interface and its errors
+//	allocation.go             the holes of a volume
 //	optional.go               further interfaces that a Backend may implement
 //	proof.go                  how a Backend reaches the initiator: liveness checks and receipts
 //	compare.go fill.go or.go  operations composed of several Backend calls
@@ -40,9 +41,8 @@ type Backend interface {
 	// index of the first byte that differs. The outcome is exact even if the operation was retried internally.
 	CompareAndWrite(ctx context.Context, off int64, compare, write []byte) (mismatch int, err error)
 
-	// Allocated reports whether the byte at off lies in an allocated Block. run is the number of bytes from off in the
-	// same state, at least one and at most length.
-	Allocated(ctx context.Context, off, length int64) (allocated bool, run int64, err error)
+	// Allocations tells the state of each Block.
+	Allocations
 }
 
 // Errors of a Backend, with their sense data.

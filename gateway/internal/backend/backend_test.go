@@ -69,8 +69,8 @@ func (m *memory) CompareAndWrite(_ context.Context, off int64, compare, write []
 	return -1, m.failure
 }
 
-func (m *memory) Allocated(context.Context, int64, int64) (bool, int64, error) {
-	return false, 0, errors.ErrUnsupported
+func (m *memory) Allocation(context.Context, int64, int64) ([]Run, error) {
+	return nil, errors.ErrUnsupported
 }
 
 const sector = 512

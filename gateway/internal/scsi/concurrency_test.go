@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
@@ -127,8 +128,8 @@ func (*nowhere) CompareAndWrite(context.Context, int64, []byte, []byte) (int, er
 	return -1, nil
 }
 
-func (*nowhere) Allocated(_ context.Context, _, length int64) (bool, int64, error) {
-	return true, length, nil
+func (*nowhere) Allocation(_ context.Context, _, length int64) ([]backend.Run, error) {
+	return []backend.Run{{Length: length, Allocated: true}}, nil
 }
 
 func BenchmarkExecute(b *testing.B) {

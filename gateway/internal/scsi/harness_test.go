@@ -109,9 +109,9 @@ func (m *memory) CompareAndWrite(ctx context.Context, off int64, compare, write 
 	return -1, nil
 }
 
-func (m *memory) Allocated(ctx context.Context, off, length int64) (bool, int64, error) {
+func (m *memory) Allocation(ctx context.Context, off, length int64) ([]backend.Run, error) {
 	if err := m.enter(ctx); err != nil {
-		return false, 0, err
+		return nil, err
 	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -119,7 +119,7 @@ func (m *memory) Allocated(ctx context.Context, off, length int64) (bool, int64,
 	b := first
 	for ; b*backend.Block < off+length && m.allocated[b] == m.allocated[first]; b++ {
 	}
-	return m.allocated[first], min(b*backend.Block-off, length), nil
+	return []backend.Run{{Length: min(b*backend.Block-off, length), Allocated: m.allocated[first]}}, nil
 }
 
 // rig is one nexus on one logical unit at LUN 0, without the first unit attention.

@@ -42,13 +42,13 @@ func (m copyBackend) Zero(ctx context.Context, off, length int64) error {
 	return m.checked(ctx, reservation.Write, func(ctx context.Context) error { return m.a.deallocate(ctx, off, length) })
 }
 
-func (m copyBackend) Allocated(ctx context.Context, off, length int64) (allocated bool, run int64, err error) {
+func (m copyBackend) Allocation(ctx context.Context, off, length int64) (runs []backend.Run, err error) {
 	err = m.checked(ctx, reservation.Read, func(ctx context.Context) error {
 		var err error
-		allocated, run, err = m.a.backend.Allocated(ctx, off, length)
+		runs, err = m.a.backend.Allocation(ctx, off, length)
 		return err
 	})
-	return allocated, run, err
+	return runs, err
 }
 
 // protectedError reports that a volume became write-protected, with the code from attachment.protection.

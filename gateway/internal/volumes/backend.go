@@ -4,7 +4,6 @@ import (
 	"container/list"
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 
@@ -131,42 +130,21 @@ func (b *volumeBackend) CompareAndWrite(ctx context.Context, off int64, compare,
 	return -1, b.storeError(err, off)
 }
 
-// allocationStep is the length of the first request of Allocated, in bytes: one chunk of the default size. Each further
-// request is twice as long, up to allocationStepMax, which keeps the number of chunk requests low both for many short
-// runs and for one long run.
-const (
-	allocationStep    = layout.DefaultChunkSize
-	allocationStepMax = 64 * allocationStep
-)
-
-// Allocated implements backend.Backend.
-func (b *volumeBackend) Allocated(ctx context.Context, off, length int64) (bool, int64, error) {
+// Allocation implements backend.Backend.
+func (b *volumeBackend) Allocation(ctx context.Context, off, length int64) ([]backend.Run, error) {
 	h, err := b.open()
 	if err != nil {
-		return false, 0, err
+		return nil, err
 	}
-	var allocated bool
-	run := int64(0)
-	for step := allocationStep - off%allocationStep; run < length; step = min(2*max(step, allocationStep), allocationStepMax) {
-		n := min(step, length-run)
-		runs, err := h.Allocation(ctx, off+run, n)
-		if err != nil {
-			return false, 0, b.storeError(err, off+run)
-		}
-		if len(runs) == 0 {
-			return false, 0, fmt.Errorf("volumes: no allocation status for %d bytes at %d", n, off+run)
-		}
-		if run == 0 {
-			allocated = runs[0].Allocated
-		} else if runs[0].Allocated != allocated {
-			break
-		}
-		run += runs[0].Length
-		if runs[0].Length < n {
-			break
-		}
+	runs, err := h.Allocation(ctx, off, length)
+	if err != nil {
+		return nil, b.storeError(err, off)
 	}
-	return allocated, run, nil
+	out := make([]backend.Run, len(runs))
+	for i, r := range runs {
+		out[i] = backend.Run{Length: r.Length, Allocated: r.Allocated}
+	}
+	return out, nil
 }
 
 // backendError converts an error of the store to one of package backend, which maps to sense data.

@@ -63,7 +63,7 @@ func TestProofOfEachCommand(t *testing.T) {
 			return err
 		},
 		"allocation": func(m *volumeBackend, ctx context.Context) error {
-			_, _, err := m.Allocated(ctx, 0, 4096)
+			_, err := m.Allocation(ctx, 0, 4096)
 			return err
 		},
 	} {

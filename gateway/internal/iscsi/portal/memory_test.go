@@ -128,14 +128,14 @@ func (d *disk) CompareAndWrite(_ context.Context, off int64, compare, write []by
 	return -1, nil
 }
 
-func (d *disk) Allocated(_ context.Context, off, length int64) (bool, int64, error) {
+func (d *disk) Allocation(_ context.Context, off, length int64) ([]backend.Run, error) {
 	b := off / backend.Block
 	is := d.used[b].Load()
 	end := b + 1
 	for end*backend.Block < off+length && d.used[end].Load() == is {
 		end++
 	}
-	return is, min(end*backend.Block-off, length), nil
+	return []backend.Run{{Length: min(end*backend.Block-off, length), Allocated: is}}, nil
 }
 
 // backends gives every initiator the same disk of a volume, and notes what is asked of it.

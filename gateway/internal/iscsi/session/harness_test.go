@@ -66,7 +66,9 @@ func (d *disk) CompareAndWrite(ctx context.Context, off int64, compare, write []
 	return -1, nil
 }
 
-func (d *disk) Allocated(_ context.Context, _, n int64) (bool, int64, error) { return true, n, nil }
+func (d *disk) Allocation(_ context.Context, _, n int64) ([]backend.Run, error) {
+	return []backend.Run{{Length: n, Allocated: true}}, nil
+}
 
 // peer is the other end of a session, with its connections, in one goroutine.
 type peer struct {

@@ -36,8 +36,8 @@ func (nothing) CompareAndWrite(context.Context, int64, []byte, []byte) (int, err
 	return 0, backend.ErrGone
 }
 
-func (nothing) Allocated(context.Context, int64, int64) (bool, int64, error) {
-	return false, 0, backend.ErrGone
+func (nothing) Allocation(context.Context, int64, int64) ([]backend.Run, error) {
+	return nil, backend.ErrGone
 }
 
 // backends notes what is asked of it, and counts the uses of each backend.
