@@ -9,7 +9,8 @@
 //     those in the manifest of an OVA.
 //  2. qemu-img reads zeroes past the end of a file. It only gets an image whose tables point to nothing beyond that end.
 //  3. qemu-img never probes a format, and never gets an image that refers to another file.
-//  4. Memory is bounded whatever an image declares. Time is in proportion to the size of the file and of its disk.
+//  4. Memory is bounded whatever an image declares. Time is in proportion to the size of the file and of its disk. The holes
+//     of a sparse file take none, also in an archive.
 //  5. A guest can write anything to its disk, so content alone never causes a conversion. A layer is unpacked or converted
 //     only if its name or Options.Format says so. One that merely looks like another format is refused.
 package imagefile
@@ -65,6 +66,8 @@ type Image struct {
 	stream *bufio.Reader
 	head   []byte
 	at     int64
+	// sparse is set if stream reads directly from a sparse file in an archive, so that holes can be skipped.
+	sparse *sparseFile
 	// inner is the file name of that layer in lower case: disk.raw for disk.raw.xz. It may be empty.
 	inner string
 	// format is the disk format in Options.Format, and told has the extensions of its layers that are still packed.
@@ -230,6 +233,7 @@ func (im *Image) At() int64 { return im.at }
 // skipHole advances to the next data in a sparse file.
 func (im *Image) skipHole() {
 	if im.file == nil {
+		im.at = im.skipStreamHole(im.at)
 		return
 	}
 	switch at, err := im.file.Seek(im.at, unix.SEEK_DATA); {

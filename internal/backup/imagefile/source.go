@@ -85,6 +85,7 @@ func (im *Image) askSectorSize(f *os.File) {
 func (im *Image) readFile(f *os.File) (err error) {
 	im.file = f
 	im.stream = nil
+	im.sparse = nil
 	im.Size, err = f.Seek(0, io.SeekEnd)
 	return err
 }
@@ -117,6 +118,7 @@ func (im *Image) push(r io.Reader, length int64) {
 	stream := bufio.NewReaderSize(r, headBytes)
 	im.file = nil
 	im.stream = stream
+	im.sparse = nil
 	im.Size = length
 	im.verifiers = append(im.verifiers, func() error {
 		_, err := io.Copy(io.Discard, stream)

@@ -1,8 +1,7 @@
 package imagefile
 
 import (
-	"archive/tar"
-	"bufio"
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -48,7 +47,8 @@ func isTar(head []byte) bool {
 
 // archive finds the disks in a tar file.
 type archive struct {
-	r       *tar.Reader
+	r       *tarReader
+	source  *source
 	members int
 	// skipped is the name of the last file in pieces that is not a disk.
 	skipped string
@@ -62,6 +62,8 @@ type member struct {
 	piece   int
 	size    int64
 	content io.Reader
+	// sparse is nil unless the member is a sparse file. content reads from it, after the first sector.
+	sparse *sparseFile
 }
 
 const untarAdvice = "unpack it (tar -xf FILE), and import each disk as a separate volume"
@@ -80,7 +82,7 @@ func (im *Image) untar() error {
 	if err := im.countLayer(); err != nil {
 		return err
 	}
-	a := &archive{r: tar.NewReader(im.stream), ova: newOVA(cmp.Or(im.told, im.inner))}
+	a := &archive{r: &tarReader{in: im.stream}, source: im.source, ova: newOVA(cmp.Or(im.told, im.inner))}
 	im.told = strings.TrimSuffix(im.told, path.Ext(im.told))
 	disk, err := a.nextDisk()
 	switch {
@@ -104,6 +106,9 @@ func (im *Image) untar() error {
 	if disk.piece == notSplit {
 		im.o.Note("%s is a tar archive: reading %q", im.Name, disk.name)
 		im.push(a.ova.watch(disk), disk.size)
+		if len(a.ova.hashed[fileKey(disk.name)]) == 0 { // a checksum needs the holes too
+			im.sparse = disk.sparse
+		}
 	} else {
 		im.o.Note("%s is a tar archive: joining the pieces of %q", im.Name, disk.name)
 		disk.content = a.ova.watch(disk)
@@ -123,21 +128,26 @@ func secondDisk(first, second member) error {
 // nextDisk skips to the next member that is a disk or a piece of one. It returns io.EOF at the end of the archive.
 func (a *archive) nextDisk() (member, error) {
 	for a.members < membersMax {
-		h, err := a.r.Next()
+		h, stored, fragments, err := a.r.next()
 		if errors.Is(err, io.EOF) {
 			return member{}, err
-		} else if err != nil && !errors.Is(err, tar.ErrInsecurePath) { // no member is written under its name
+		} else if err != nil {
 			return member{}, explain("tar", err)
 		}
 		if xvaBlock.MatchString(h.Name) {
 			return member{}, errXVA
 		}
-		content := bufio.NewReader(&layer{kind: "tar", r: a.r})
-		head, err := content.Peek(sector)
-		if err != nil && !errors.Is(err, io.EOF) {
+		m := member{size: h.Size}
+		content := &layer{kind: "tar", r: stored}
+		if fragments != nil {
+			m.sparse = &sparseFile{stored: stored, fragments: fragments, size: h.Size, source: a.source}
+			content.r = m.sparse
+		}
+		head, err := io.ReadAll(io.LimitReader(content, sector))
+		if err != nil {
 			return member{}, err
 		}
-		m := member{size: h.Size, content: content}
+		m.content = io.MultiReader(bytes.NewReader(head), content)
 		m.name, m.piece = splitName(h.Name)
 		switch {
 		case m.piece > 0: // its content says nothing about the file

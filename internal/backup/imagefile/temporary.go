@@ -31,6 +31,7 @@ func (im *Image) spool() error {
 	im.o.Note("saving %s in %s (TMPDIR)", im.subject(), os.TempDir())
 	var length int64
 	for buf := make([]byte, copyBytes); ; {
+		length = im.skipStreamHole(length)
 		clear(buf)
 		n, err := im.read(buf)
 		if err != nil {

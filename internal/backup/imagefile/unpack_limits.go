@@ -79,6 +79,11 @@ func xzWindow(head []byte) uint64 {
 	return uint64(2+code&1) << (code/2 + 11)
 }
 
+// expandsTooFar reports whether a layer has yielded too many bytes for those that were read from the source.
+func (s *source) expandsTooFar(yielded int64) bool {
+	return (yielded-expansionFree)/expansionMax > s.read
+}
+
 // expansion fails once a decoder has yielded too much for the bytes that were read from the source. The ratios of
 // nested layers multiply, so that a few KiB could take days to unpack.
 type expansion struct {
@@ -88,7 +93,7 @@ type expansion struct {
 }
 
 func (e *expansion) Read(p []byte) (int, error) {
-	if (e.yielded-expansionFree)/expansionMax > e.source.read {
+	if e.source.expandsTooFar(e.yielded) {
 		return 0, layerError{fmt.Errorf("it is compressed several times, and its first %s expand to more than %s: %s",
 			format.Size(uint64(e.source.read)), format.Size(uint64(e.yielded)), unpackFirst)}
 	}
