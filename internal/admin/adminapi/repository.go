@@ -25,6 +25,14 @@ func BucketConfig(a *metav1.RepositoryAccess) bucket.Config {
 	}
 }
 
+// RepositoryRemovalEffect says what the removal of a repository does to its backups. The metaserver does not ask about it.
+func RepositoryRemovalEffect(r *metav1.Repository) string {
+	if r.GetRecoveryKeyOpens() {
+		return "the backups stay in " + r.GetUrl() + ", but the cluster forgets them. Restoring them then takes the key file or the recovery key."
+	}
+	return "the backups stay in " + r.GetUrl() + ", but the cluster forgets their key. Without your copy of the key file, they can never be restored."
+}
+
 // CheckNewRepository returns nil if the name of q is free, and its location is accessible and has no repository. It
 // returns ErrKeyNeeded if the location has one. It changes nothing, and ignores the key of q.
 func CheckNewRepository(ctx context.Context, admin metav1.AdminClient, q *metav1.AddRepositoryRequest) error {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -44,6 +45,11 @@ func applyCommand() *cobra.Command {
 		} else if err != nil {
 			return err
 		}
+		if !dryRun {
+			if err := inv.confirmChanges(changes); err != nil {
+				return err
+			}
+		}
 		return inv.apply(ctx, name, changes, dryRun)
 	})
 	c.Long = c.Short + `.
@@ -67,6 +73,20 @@ and 1 after an error. The file is described in docs/site-file.md.`
 	addYesFlag(c)
 	markLongRunning(c)
 	return c
+}
+
+// confirmChanges asks about the harm that is known before the first change.
+func (inv *invocation) confirmChanges(changes []*site.Change) error {
+	h := harm{Answer: "yes"}
+	for _, c := range changes {
+		if c.Harm() != "" {
+			h.Effects = append(h.Effects, c.Subject()+": "+c.Harm())
+		}
+	}
+	if len(h.Effects) == 0 {
+		return nil
+	}
+	return inv.confirm(h)
 }
 
 // apply makes the changes, and prints each when it is made.
@@ -106,6 +126,13 @@ func (inv *invocation) makeChange(ctx context.Context, c *site.Change) error {
 	return inv.withConsent(ctx, harm{Answer: "yes"}, c.Make)
 }
 
+var quotedCommand = regexp.MustCompile(`\(ashlar [^)]*\)`)
+
+// namesFlag reports whether a refusal names a flag, other than as a part of a whole command.
+func namesFlag(message string) bool {
+	return strings.Contains(quotedCommand.ReplaceAllString(message, ""), " --")
+}
+
 // applyError says where a run has stopped, and how to continue.
 func (inv *invocation) applyError(file string, c *site.Change, err error, done, all int) error {
 	if c.Line != 0 {
@@ -116,7 +143,11 @@ func (inv *invocation) applyError(file string, c *site.Change, err error, done, 
 	switch {
 	case adminapi.Advice(err, action.Shared) != "":
 		text += "In a site file, that is \"shared: true\" in the host group.\n"
-	case refused && adminapi.Advice(err, action.Confirmed) == "" && strings.Contains(status.Convert(err).Message(), " --"):
+	case adminapi.Advice(err, action.LongSecrets) != "":
+		text += "In a site file, that is \"long-secrets: true\" in the host.\n"
+	case adminapi.Advice(err, action.ExistingPrefix) != "":
+		text += "In a site file, that is \"existing: true\" in the user.\n"
+	case refused && adminapi.Advice(err, action.Confirmed) == "" && namesFlag(status.Convert(err).Message()):
 		text += "apply overrides no refusal: such flags belong to " + c.Command() + ".\n"
 	}
 	return &callError{text + fmt.Sprintf("The run has made %d of %s. The next one continues from there.", done, format.Counted(all, "change")), err}

@@ -142,11 +142,7 @@ func repositoryRemove() *cobra.Command {
 				if known.GetName() != args[0] {
 					continue
 				}
-				warning := "the backups stay in " + known.GetUrl() + ", but the cluster forgets their key. Without your copy of the key file, they can never be restored."
-				if known.GetRecoveryKeyOpens() {
-					warning = "the backups stay in " + known.GetUrl() + ", but the cluster forgets them. Restoring them then takes the key file or the recovery key."
-				}
-				if err := inv.confirm(harm{Effects: []string{warning}, Answer: args[0]}); err != nil {
+				if err := inv.confirm(harm{Effects: []string{adminapi.RepositoryRemovalEffect(known)}, Answer: args[0]}); err != nil {
 					return err
 				}
 			}

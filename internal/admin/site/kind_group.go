@@ -51,7 +51,7 @@ var hosts = &kind{
 	}}),
 	fields: []field{
 		{key: "name", form: lowered(matching(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`, "up to 63 letters, digits, '.', '_' and '-'")), doc: "A readable name."},
-		{key: "chap", form: oneOf(chapGenerated, none, chapChosen), doc: "The kind of CHAP secret. chap-user implies chosen. The default is as in ashlar target allow."},
+		{key: "chap", form: oneOf(chapGenerated, none, chapChosen), doc: "The kind of CHAP secret. chap-user implies chosen. The default for a new host is generated."},
 		{key: "chap-user", form: textForm, doc: "The user name of a chosen secret."},
 		{key: "chap-secret", form: secretForm, option: true, neededBy: credentialKeys, doc: "The chosen secret, of 12 to 16 bytes."},
 		{key: "mutual-user", form: textForm, doc: "The target's user name for mutual CHAP."},
@@ -129,7 +129,9 @@ func listGroups(ctx context.Context, c *Cluster, s *section) error {
 		}
 		for _, l := range t.GetLuns() {
 			o := mapped.add(fmt.Sprint(l.GetLun()), values{"volume": l.GetVolume(), "read-only": fmt.Sprint(l.GetReadOnly())})
-			o.foreign = known.isForeign(l.GetVolume())
+			if o.foreign = known.isForeign(l.GetVolume()); o.foreign {
+				group.kept = "a driver or a standby manages its volume " + l.GetVolume()
+			}
 			if !l.GetReadOnly() && writers[l.GetVolume()] > 1 {
 				group.values["shared"] = "true"
 			}
@@ -169,6 +171,9 @@ func checkHost(p *planner, want, have *object) {
 	p.together(want, "mutual-secret", "mutual-user")
 	if v.has("chap-user") {
 		v["chap"] = cmp.Or(v["chap"], chapChosen)
+	}
+	if have == nil && want.name != anyHost { // the cluster would copy the credentials of the hosts that happen to precede it
+		v["chap"] = cmp.Or(v["chap"], chapGenerated)
 	}
 	if v.has("name") {
 		p.take(want, "name", "the name "+v["name"])

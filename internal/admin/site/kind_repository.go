@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -41,7 +42,7 @@ var repositories = &kind{
 			if !r.GetReadOnly() {
 				v["scrub-days"] = fmt.Sprint(r.GetScrub().GetDays())
 			}
-			s.add(r.GetName(), v)
+			s.add(r.GetName(), v).harm = adminapi.RepositoryRemovalEffect(r)
 		}
 		return err
 	},
@@ -75,7 +76,13 @@ var repositories = &kind{
 	},
 }
 
+// withCredentials matches a URL with a user and a password. An S3 secret may contain slashes.
+var withCredentials = regexp.MustCompile(`^\w+://[^/]*:.*@`)
+
 var locationForm = &form{schema: schema{"type": "string"}, parse: func(s string) (string, error) {
+	if withCredentials.MatchString(s) {
+		return "", errors.New("a site file must not contain secrets: remove the part before @, and use access-key-id and secret-access-key")
+	}
 	s, err := textForm.parse(s)
 	return trimLocation(s), err
 }}

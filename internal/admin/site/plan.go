@@ -47,6 +47,9 @@ func (c *Change) Make(ctx context.Context, confirmed bool) error {
 	return c.run(ctx, c.call)
 }
 
+// Harm returns an effect to which the user has to agree although the metaserver does not ask, or "".
+func (c *Change) Harm() string { return c.call.harm }
+
 // Subject names the action and the object.
 func (c *Change) Subject() string { return c.Action + " " + c.call.object.String() }
 
@@ -127,6 +130,11 @@ func (p *planner) children(want, have *object) {
 			case !p.prune || kept[o] != nil || o.foreign:
 			case o.kept != "":
 				p.cluster.Note("The %s is not in the file, and stays: %s.", o, o.kept)
+				for _, lun := range o.sections["luns"].all() {
+					if !lun.foreign {
+						p.remove(lun)
+					}
+				}
 			case k.remove == nil:
 				stay = append(stay, o.name)
 			default:
@@ -208,7 +216,11 @@ func (p *planner) remove(o *object) {
 			p.remove(child)
 		}
 	}
-	if c := p.change(Remove, o, o.kind.remove); o.kind.removedFirst {
+	c := p.change(Remove, o, o.kind.remove)
+	if key := o.kind.short; o.values.has(key) { // the number of a LUN does not say what hosts lose
+		c.Differences = append(c.Differences, Difference{Key: key, From: o.values[key]})
+	}
+	if o.kind.removedFirst {
 		p.first = append(p.first, c)
 	} else {
 		p.last = append(p.last, c)

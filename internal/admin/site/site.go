@@ -118,6 +118,8 @@ type object struct {
 	foreign bool
 	// kept is why pruning leaves it, or empty.
 	kept string
+	// harm is an effect of its removal to which the user has to agree, or empty.
+	harm string
 	// implied is a key that is not printed, because its value follows from the others.
 	implied string
 }
