@@ -143,8 +143,6 @@ func (inv *invocation) applyError(file string, c *site.Change, err error, done, 
 	switch {
 	case adminapi.Advice(err, action.Shared) != "":
 		text += "In a site file, that is \"shared: true\" in the host group.\n"
-	case adminapi.Advice(err, action.LongSecrets) != "":
-		text += "In a site file, that is \"long-secrets: true\" in the host.\n"
 	case adminapi.Advice(err, action.ExistingPrefix) != "":
 		text += "In a site file, that is \"existing: true\" in the user.\n"
 	case refused && adminapi.Advice(err, action.Confirmed) == "" && namesFlag(status.Convert(err).Message()):

@@ -2,6 +2,8 @@ package site
 
 import (
 	"context"
+	"errors"
+	"net/url"
 	"strings"
 	"time"
 
@@ -15,7 +17,7 @@ var channels = &kind{
 	name: nameForm, command: "ashlar cluster notify", ifFixed: "give the channel a new name, and remove the old one with --prune",
 	fields: []field{
 		{key: "severity", form: oneOf("warning", "critical"), initial: "warning", fixed: true, doc: "The lowest severity that is sent."},
-		{key: "webhook", form: secretForm, option: true, doc: "The URL of a webhook."},
+		{key: "webhook", form: secretForm, option: true, checkSecret: checkWebhook, doc: "The URL of a webhook."},
 		{key: "authorization", form: secretForm, option: true, doc: "The value of the webhook's Authorization header."},
 		{key: "heartbeat", form: durationForm(10*time.Second, 24*time.Hour), fixed: true, doc: "The interval of heartbeats, which the webhook gets instead of alarms."},
 		{key: "email", form: listForm(matching(`^[^@\s]+@[^@\s]+$`, "NAME@DOMAIN"), strings.Compare), fixed: true, doc: "The recipients."},
@@ -77,4 +79,12 @@ var channels = &kind{
 	remove: func(ctx context.Context, c *call) error {
 		return errOf(c.Admin.RemoveChannel(ctx, &metav1.RemoveChannelRequest{Name: c.name}))
 	},
+}
+
+func checkWebhook(_ values, secret string) error {
+	u, err := url.Parse(secret)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.Contains(secret, " ") {
+		return errors.New("expected https://HOST/PATH or http://HOST/PATH, without spaces")
+	}
+	return nil
 }

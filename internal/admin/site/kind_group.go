@@ -53,9 +53,9 @@ var hosts = &kind{
 		{key: "name", form: lowered(matching(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`, "up to 63 letters, digits, '.', '_' and '-'")), doc: "A readable name."},
 		{key: "chap", form: oneOf(chapGenerated, none, chapChosen), doc: "The kind of CHAP secret. chap-user implies chosen. The default for a new host is generated."},
 		{key: "chap-user", form: textForm, doc: "The user name of a chosen secret."},
-		{key: "chap-secret", form: secretForm, option: true, neededBy: credentialKeys, doc: "The chosen secret, of 12 to 16 bytes."},
+		{key: "chap-secret", form: secretForm, option: true, neededBy: credentialKeys, checkSecret: checkCHAPSecret, doc: "The chosen secret, of 12 to 16 bytes."},
 		{key: "mutual-user", form: textForm, doc: "The target's user name for mutual CHAP."},
-		{key: "mutual-secret", form: secretForm, option: true, neededBy: credentialKeys, doc: "The target's secret for mutual CHAP."},
+		{key: "mutual-secret", form: secretForm, option: true, neededBy: credentialKeys, checkSecret: checkCHAPSecret, doc: "The target's secret for mutual CHAP."},
 		{key: "long-secrets", form: boolForm, option: true, doc: "Allows secrets of more than 16 bytes, which Windows does not support."},
 	},
 	check:  checkHost,
@@ -189,6 +189,13 @@ func checkHost(p *planner, want, have *object) {
 	case want.name == anyHost && (v.has("name") || v["chap"] == chapGenerated):
 		p.at(want, "", "this entry can have neither a name nor a generated secret")
 	}
+}
+
+func checkCHAPSecret(v values, secret string) error {
+	if n := len(secret); n < 12 || n > 255 || n > 16 && !v.isTrue("long-secrets") {
+		return fmt.Errorf("the secret has %d bytes: use 12 to 16, or up to 255 with long-secrets: true", n)
+	}
+	return nil
 }
 
 func allowHost(ctx context.Context, c *call) error {

@@ -211,7 +211,7 @@ var clockForm = &form{schema: schema{"type": "string"}, parse: func(s string) (s
 }}
 
 var zoneForm = &form{schema: schema{"type": "string"}, parse: func(s string) (string, error) {
-	if _, err := time.LoadLocation(s); err != nil {
+	if _, err := time.LoadLocation(s); err != nil || s == "Local" {
 		return "", fmt.Errorf("expected a time zone such as UTC or America/Los_Angeles, not %q", s)
 	}
 	return s, nil

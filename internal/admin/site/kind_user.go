@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+	"unicode/utf8"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -40,7 +41,7 @@ var users = &kind{
 		{key: "token-file", form: textForm, option: true, required: true, doc: "The file to which the token of a new user is written."},
 		{
 			key: "password", form: secretForm, neededBy: []string{"password"}, same: func(_, have string) bool { return have != "" },
-			doc: "The console password for a user who has none yet.",
+			checkSecret: checkPassword, doc: "The console password for a user who has none yet.",
 		},
 	},
 	list:  listUsers,
@@ -122,6 +123,13 @@ func checkUser(p *planner, want, have *object) {
 	case have != nil && pending:
 		want.unfinished = &Difference{Key: "token", From: "not stored", To: "replaced"}
 	}
+}
+
+func checkPassword(_ values, password string) error {
+	if utf8.RuneCountInString(password) < 12 {
+		return errors.New("a password must have at least 12 characters")
+	}
+	return nil
 }
 
 func exists(path string) bool {

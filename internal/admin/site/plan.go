@@ -270,6 +270,9 @@ func (p *planner) readSecrets(c *call) {
 		if f.key == "key" {
 			err = checkKey(c.object, text, err)
 		}
+		if err == nil && f.checkSecret != nil {
+			err = f.checkSecret(c.values, text)
+		}
 		if errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("%w: put the secret there", err)
 		}

@@ -71,6 +71,8 @@ type field struct {
 	refers string
 	// neededBy lists the keys whose change needs this secret. A creation needs all secrets.
 	neededBy []string
+	// checkSecret reports a secret that the cluster would refuse, without quoting it. It may be nil.
+	checkSecret func(v values, secret string) error
 	// same replaces the comparison of the texts.
 	same func(want, have string) bool
 }
