@@ -185,7 +185,7 @@ func (b *Backups) Run(ctx context.Context) error {
 		b.countJobs()
 		b.startScans(ctx, &wg)
 		b.startProbes(ctx, &wg)
-		if err := cmp.Or(b.applyDefaults(ctx), b.work(ctx)); err != nil {
+		if err := b.work(ctx); err != nil {
 			return err
 		}
 		now := b.o.Now()
@@ -341,6 +341,7 @@ func Family(v *catalog.VolumeRecord) string { return hex.EncodeToString(v.NAA[:]
 // forgetUnused removes some records of families, origins and salvages that nothing refers to any longer.
 func (b *Backups) forgetUnused(ctx context.Context) error {
 	return b.update(ctx, func(x *metastore.Tx) error {
+		b.defaults.choices.forget(func(id layout.VolumeID) bool { return b.o.Catalog.Volumes.Record(id) == nil })
 		for id := range b.mu.origins {
 			if b.o.Catalog.Volumes.Record(id) == nil && x.Len() < changesMax {
 				x.Delete(originTable, originKey(id))

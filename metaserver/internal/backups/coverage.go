@@ -27,8 +27,8 @@ func (g gap) String() string {
 // gapOf returns the reason why no schedule backs up a volume, or "". The caller holds the lock.
 func (b *Backups) gapOf(v *catalog.VolumeRecord) string {
 	schedules := b.o.Catalog.Snapshots.Schedules
-	c := schedules.Of(v.ID)
-	d := defaultOf(b.defaults.all, v)
+	chosen := b.lookup(v)
+	c := chosen.schedule
 	switch {
 	case v.Clone.Inbound.Kind == snapshots.InboundStandby:
 		return apistate.GapStandby
@@ -40,9 +40,9 @@ func (b *Backups) gapOf(v *catalog.VolumeRecord) string {
 		return ""
 	case exempt(v):
 		return apistate.GapExempt
-	case b.whyBlocked(v, d).cause != "":
+	case chosen.obstacle != (gap{}):
 		return apistate.GapBlocked
-	case d != nil && b.differs(v, d):
+	case b.defaults.reserved(v.ID):
 		return apistate.GapPending
 	case c != nil:
 		return apistate.GapSnapshotsOnly
@@ -53,8 +53,8 @@ func (b *Backups) gapOf(v *catalog.VolumeRecord) string {
 // explainGap returns the detail for the result of gapOf. repository is a writable one, or empty.
 func (b *Backups) explainGap(v *catalog.VolumeRecord, reason, repository string) gap {
 	schedules := b.o.Catalog.Snapshots.Schedules
-	c := schedules.Of(v.ID)
-	d := defaultOf(b.defaults.all, v)
+	chosen := b.lookup(v)
+	c, d := chosen.schedule, chosen.selected
 	switch {
 	case reason == apistate.GapStandby:
 		return gap{cause: "a standby volume is not backed up before its promotion"}
@@ -65,9 +65,9 @@ func (b *Backups) explainGap(v *catalog.VolumeRecord, reason, repository string)
 	case reason == apistate.GapExempt:
 		return gap{cause: fmt.Sprintf("the label %s=%s exempts it from default schedules", labels.DefaultSchedule, labels.Off)}
 	case reason == apistate.GapBlocked:
-		return b.whyBlocked(v, d)
+		return chosen.obstacle
 	case reason == apistate.GapPending:
-		return gap{cause: fmt.Sprintf("it is about to follow the default schedule for %s", d.Selector)}
+		return gap{cause: "a recovery has yet to set its labels and its schedule"}
 	case repository == "":
 		return gap{cause: "all repositories are read-only: see ashlar repository list"}
 	case c == nil:
@@ -139,14 +139,14 @@ func (b *Backups) Coverage() (out Coverage) {
 	writable := b.firstWritable() != ""
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	if !writable && len(b.defaults.blocked) == 0 {
+	if !writable && len(b.defaults.all) == 0 {
 		return out
 	}
 	for v := range b.o.Catalog.Volumes.Each() {
 		if b.o.Catalog.Rests(v) {
 			continue
 		}
-		if len(b.defaults.blocked) > 0 && b.whyBlocked(v, defaultOf(b.defaults.all, v)).cause != "" {
+		if b.lookup(v).obstacle != (gap{}) {
 			out.Blocked = append(out.Blocked, v.Name)
 		}
 		if writable && slices.Contains([]string{apistate.GapNoSchedule, apistate.GapSnapshotsOnly, apistate.GapBlocked}, b.gapOf(v)) {
@@ -158,7 +158,7 @@ func (b *Backups) Coverage() (out Coverage) {
 	return out
 }
 
-// DefaultInfo is a default schedule with the volumes that follow it, or are to.
+// DefaultInfo is a default schedule with the volumes that it selects.
 type DefaultInfo struct {
 	Selector Selector
 	// ScheduleInfo has the template. Its Failure names a volume that is blocked.
@@ -174,7 +174,7 @@ func (b *Backups) ListDefaults() []DefaultInfo {
 	defer b.mu.RUnlock()
 	selected := map[*Default][]*catalog.VolumeRecord{}
 	for v := range b.o.Catalog.Volumes.Each() {
-		if d := defaultOf(b.defaults.all, v); d != nil && b.governed(v) {
+		if d := b.lookup(v).selected; d != nil {
 			selected[d] = append(selected[d], v)
 		}
 	}
@@ -184,7 +184,7 @@ func (b *Backups) ListDefaults() []DefaultInfo {
 		slices.SortFunc(selected[d], func(v, w *catalog.VolumeRecord) int { return strings.Compare(v.Name, w.Name) })
 		for _, v := range selected[d] {
 			info.Names = append(info.Names, v.Name)
-			if why := b.whyBlocked(v, d).String(); why != "" && info.Failure == "" {
+			if why := b.lookup(v).obstacle.String(); why != "" && info.Failure == "" {
 				info.Failure = fmt.Sprintf("volume %s: %s", v.Name, why)
 			}
 		}

@@ -111,9 +111,9 @@ func defaultOf(all []*Default, v *catalog.VolumeRecord) *Default {
 	return nil
 }
 
-// begins is snapshots.Schedules.Begins. Nobody has chosen a default schedule for a volume that was created after it, so a test
+// Begins implements snapshots.Followers. Nobody has chosen a default schedule for a volume that was created after it, so a test
 // copy gets the time to be deleted again before it is uploaded. A promoted standby volume is no such copy.
-func (b *Backups) begins(c *snapshots.Schedule) time.Time {
+func (b followers) Begins(c *snapshots.Schedule) time.Time {
 	if !c.Follows() {
 		return time.Time{}
 	}
@@ -123,7 +123,7 @@ func (b *Backups) begins(c *snapshots.Schedule) time.Time {
 	}
 	created := time.UnixMilli(v.CreatedUnixMs)
 	fromFuture := created.Sub(b.o.Now()) > youthMax // a wrong clock must not postpone the first backup for long
-	if d := defaultOf(b.defaults.all, v); d == nil || v.ID <= d.LastVolume || fromFuture {
+	if d := b.lookup(v).selected; d == nil || v.ID <= d.LastVolume || fromFuture {
 		return time.Time{}
 	}
 	return created.Add(min(c.Every, youthMax))
@@ -132,29 +132,17 @@ func (b *Backups) begins(c *snapshots.Schedule) time.Time {
 // defaults holds the default schedules. The Writer's lock guards it, and it changes only with the turn.
 type defaults struct {
 	// all is sorted by precedence.
-	all []*Default
-	// permits has what the last change may delete, for the volumes to which it has not been applied yet. It is not stored:
-	// in the next term these volumes are blocked until the change is repeated.
-	permits map[layout.VolumeID]permit
-	// blocked has the volumes that could not follow their default schedule.
-	blocked map[layout.VolumeID]blockage
-	// applied is the time of the last attempt to apply the default schedules. Only Run uses it.
-	applied time.Time
+	all     []*Default
+	choices choices
 	// reserved is as in Reserve.
-	reserved func() map[layout.VolumeID]bool
-}
-
-// permit allows a default schedule to delete snapshots or backups of a volume that are kept now.
-type permit struct {
-	of                 *Default
-	snapshots, backups bool
+	reserved func(layout.VolumeID) bool
 }
 
 func (b *Backups) loadDefaults(ctx context.Context) error {
-	b.defaults.permits = map[layout.VolumeID]permit{}
-	b.defaults.blocked = map[layout.VolumeID]blockage{}
-	b.defaults.reserved = func() map[layout.VolumeID]bool { return nil }
-	b.o.Catalog.Snapshots.Schedules.Begins = b.begins
+	b.defaults.choices.byVolume = map[layout.VolumeID]cachedChoice{}
+	b.defaults.reserved = func(layout.VolumeID) bool { return false }
+	b.o.Catalog.Snapshots.Schedules.Followers = followers{b}
+	b.o.Catalog.Volumes.Reselecting = b.reselect
 	b.o.Jobs.Repositories.Hook(jobs.RepositoryHooks{Remove: b.checkNoDefault})
 	err := metastore.LoadAll(ctx, b.o.Store, defaultTable, func(_ string, d *Default) (err error) {
 		b.defaults.all = append(b.defaults.all, d)
@@ -198,12 +186,12 @@ func (b *Backups) WillFollow(id layout.VolumeID, spec snapshots.ScheduleSpec) bo
 		return false
 	}
 	schedules := b.o.Catalog.Snapshots.Schedules
-	_, lost := schedules.Expiring(schedules.Follower(d.template, id))
+	last := schedules.Of(id)
+	_, lost := schedules.Expiring(schedules.Follower(d.template, id, last), last)
 	return len(lost) == 0
 }
 
-// checkRemovable refuses to remove a copy of a default schedule that the volume would get again immediately. The caller holds
-// the turn.
+// checkRemovable refuses to remove the schedule of a volume that follows a default schedule. The caller holds the turn.
 func (b *Backups) checkRemovable(id layout.VolumeID) error {
 	v := b.o.Catalog.Volumes.Record(id)
 	if !b.o.Catalog.Snapshots.Schedules.Of(id).Follows() || defaultOf(b.defaults.all, v) == nil {
@@ -270,8 +258,7 @@ type DefaultResult struct {
 	Notes []string
 }
 
-// SetDefault carries out a request. A removal ends the schedules of the volumes that no other default schedule selects. Run
-// applies all other changes to the volumes.
+// SetDefault carries out a request. A removal ends the schedules of the volumes that no other default schedule selects.
 func (b *Backups) SetDefault(ctx context.Context, q *DefaultRequest) (result DefaultResult, err error) {
 	if q.Repository != "" && !q.DeleteBackups {
 		if _, err := b.o.Jobs.Repositories.FindWritable(q.Repository); err != nil {
@@ -299,29 +286,11 @@ func (b *Backups) SetDefault(ctx context.Context, q *DefaultRequest) (result Def
 		if err != nil {
 			return err
 		}
-		permits := map[layout.VolumeID]permit{}
-		schedules := b.o.Catalog.Snapshots.Schedules
-		var ending []*catalog.VolumeRecord
-		notes := volumeNotes{}
-		for v := range b.o.Catalog.Volumes.Each() {
-			from := defaultOf(b.defaults.all, v)
-			to := defaultOf(next, v)
-			old := schedules.Of(v.ID)
-			switch {
-			case to == nil && from != nil && old.Follows():
-				ending = append(ending, v)
-				notes.addChange(v, old, from, nil)
-			case to != nil && (to == d || to != from) && b.differs(v, to):
-				permits[v.ID] = permit{to, q.DeleteSnapshots, q.DeleteBackups}
-				b.addExpiry(&result.Expiry, v, schedules.Follower(to.template, v.ID))
-				notes.addChange(v, old, from, to)
-			}
-		}
+		// The default schedule is committed last. After an interruption, the previous one therefore still selects all its volumes.
+		x, result = b.changeFollowers(x, q, d, next)
 		if err := result.check(q); err != nil {
 			return err
 		}
-		result.Notes = notes.texts()
-		x = b.endSchedules(x, ending, d)
 		if d.template == nil {
 			x.Delete(defaultTable, d.key())
 		} else {
@@ -329,10 +298,7 @@ func (b *Backups) SetDefault(ctx context.Context, q *DefaultRequest) (result Def
 		}
 		x.Apply(func() {
 			b.defaults.all = next
-			for id, p := range permits {
-				b.defaults.permits[id] = p
-				delete(b.defaults.blocked, id)
-			}
+			b.defaults.choices.forget(func(layout.VolumeID) bool { return true })
 			b.wake()
 		})
 		return nil
@@ -340,20 +306,42 @@ func (b *Backups) SetDefault(ctx context.Context, q *DefaultRequest) (result Def
 	return result, err
 }
 
-// endSchedules ends the schedules of the volumes whose default schedule is being removed. It returns the transaction for that
-// removal, which is committed last. After an interruption, the default schedule therefore still applies to all of them.
-func (b *Backups) endSchedules(x *metastore.Tx, volumes []*catalog.VolumeRecord, removed *Default) *metastore.Tx {
+// changeFollowers adds to x what a request does to the volumes that have a schedule, or that it allows to lose something. d and next
+// are the results of parse and replaced. It returns the last transaction.
+func (b *Backups) changeFollowers(x *metastore.Tx, q *DefaultRequest, d *Default, next []*Default) (_ *metastore.Tx, result DefaultResult) {
 	schedules := b.o.Catalog.Snapshots.Schedules
+	notes := volumeNotes{}
 	ended := endedBackups{}
-	for _, v := range volumes {
+	for v := range b.o.Catalog.Volumes.Each() {
+		from, to := defaultOf(b.defaults.all, v), defaultOf(next, v)
+		if to == from {
+			continue
+		}
 		if x.Len() >= changesMax {
 			x = x.Then()
 		}
-		ended.add(v, schedules.Of(v.ID), nil, events.Info, fmt.Sprintf("the default schedule for %s was removed", removed.Selector))
-		schedules.RemoveFollower(x, v.ID)
+		last := b.current(v)
+		switch {
+		case to == nil && last.Follows():
+			notes.addChange(v, last, from, nil)
+			ended.add(v, last, nil, events.Info, fmt.Sprintf("the default schedule for %s was removed", d.Selector))
+			schedules.PutFollower(x, v.ID, nil)
+		case to != nil && b.governed(v) && (last == nil || !last.Like(to.template)):
+			c := schedules.Follower(to.template, v.ID, last)
+			b.addExpiry(&result.Expiry, v, c, last)
+			notes.addChange(v, last, from, to)
+			switch {
+			case b.repositoryObstacle(to, last) != (gap{}) && (to != d || !q.DeleteBackups):
+				schedules.PutFollower(x, v.ID, last)
+			case last != nil || q.DeleteSnapshots || q.DeleteBackups:
+				ended.add(v, last, to, events.Info, "a default schedule was changed")
+				schedules.PutFollower(x, v.ID, c)
+			}
+		}
 	}
 	b.recordEnded(x, ended)
-	return x
+	result.Notes = notes.texts()
+	return x, result
 }
 
 // replaced returns the default schedules after d has replaced or removed the one with its selector.
@@ -380,17 +368,16 @@ func (b *Backups) replaced(d *Default) ([]*Default, error) {
 	return next, nil
 }
 
-// addExpiry adds to e what a volume's new schedule will delete. The caller holds the turn or the lock.
-func (b *Backups) addExpiry(e *Expiry, v *catalog.VolumeRecord, c *snapshots.Schedule) {
-	schedules := b.o.Catalog.Snapshots.Schedules
-	all, lost := schedules.Expiring(c)
+// addExpiry adds to e what a volume's schedule c will delete in place of last. The caller holds the turn or the lock.
+func (b *Backups) addExpiry(e *Expiry, v *catalog.VolumeRecord, c, last *snapshots.Schedule) {
+	all, lost := b.o.Catalog.Snapshots.Schedules.Expiring(c, last)
 	e.Snapshots = append(e.Snapshots, all...)
 	e.lostSnapshots = append(e.lostSnapshots, lost...)
 	if c.Backup == nil {
 		return
 	}
 	chain, taken := scheduledOf(b.list(c.Backup.Repository).chains[Family(v)], Family(v), anyBackup)
-	expires, isLost := c.ExpiringBackups(schedules.Of(v.ID), taken, b.o.Now())
+	expires, isLost := c.ExpiringBackups(last, taken, b.o.Now())
 	for i, r := range chain {
 		if !expires[i] || b.beforeSalvage(r) {
 			continue

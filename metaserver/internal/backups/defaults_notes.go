@@ -106,8 +106,7 @@ func (b *Backups) scheduleNote(name, condition string, change func(*catalog.Volu
 	}
 	v := new(*before)
 	change(v)
-	schedules := b.o.Catalog.Snapshots.Schedules
-	old := schedules.Of(v.ID)
+	old := b.current(before)
 	to := defaultOf(b.defaults.all, v)
 	switch {
 	case to == defaultOf(b.defaults.all, before) && exempt(v) == exempt(before), to == nil && old == nil:
@@ -117,13 +116,12 @@ func (b *Backups) scheduleNote(name, condition string, change func(*catalog.Volu
 	case to == nil:
 		return fmt.Sprintf("%s, no default schedule selects volume %s, so it keeps its schedule (%s). To end that: ashlar volume snapshot schedule %[2]s --off",
 			condition, v.Name, ScheduleText(old.Spec()))
-	case !b.differs(v, to):
+	case old != nil && old.Like(to.template):
 		return ""
-	}
-
-	var e Expiry
-	b.addExpiry(&e, v, schedules.Follower(to.template, v.ID))
-	if len(e.lostSnapshots)+len(e.lostBackups) > 0 {
+	case b.repositoryObstacle(to, old) != (gap{}):
+		return fmt.Sprintf("%s, volume %s is selected by a default schedule whose repository cannot be used at present, "+
+			"so its schedule does not change yet. See: ashlar volume snapshot default-schedule", condition, v.Name)
+	case b.scheduleFor(v, old).obstacle != (gap{}):
 		return fmt.Sprintf("%s, volume %s is selected by a default schedule that would delete snapshots or backups that are kept now, "+
 			"so its schedule does not change. To allow the change, see: ashlar volume snapshot default-schedule", condition, v.Name)
 	}

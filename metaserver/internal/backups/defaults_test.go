@@ -89,7 +89,7 @@ func TestLabelDeletesNothing(t *testing.T) {
 func TestFollowersAreSpread(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		const volumes = 3 * followersAtOnce
+		const volumes = 60
 		r := newRig(t)
 		for n := range volumes - 2 {
 			r.volume(fmt.Sprint("v", n))
@@ -98,10 +98,6 @@ func TestFollowersAreSpread(t *testing.T) {
 		q.Repository = ""
 		began := r.now()
 		must(r.SetDefault(r.ctx, q))(t)
-		r.await("all schedules", func() bool { return len(r.cat.Snapshots.Schedules.List()) == volumes })
-		if took := r.now().Sub(began); took < workEvery {
-			t.Errorf("%d volumes got their schedules within %v", volumes, took)
-		}
 		hour := began.Truncate(time.Hour).Add(time.Hour)
 		starts := map[time.Time]bool{}
 		for _, c := range r.cat.Snapshots.Schedules.List() {
@@ -110,6 +106,9 @@ func TestFollowersAreSpread(t *testing.T) {
 				t.Errorf("%s runs at %v, and then at %v", c.Names, next, c.After(next))
 			}
 			starts[next] = true
+		}
+		if len(starts) != volumes {
+			t.Errorf("%d of %d volumes have a schedule", len(starts), volumes)
 		}
 	})
 }
@@ -198,7 +197,9 @@ func TestRemovalEndsAllSchedules(t *testing.T) {
 		q := hourlyDefault("", "1")
 		q.Repository = ""
 		must(r.SetDefault(r.ctx, q))(t)
-		r.await("all schedules", func() bool { return len(r.cat.Snapshots.Schedules.List()) == changesMax+2 })
+		r.await("all first snapshots", func() bool {
+			return !slices.ContainsFunc(r.cat.Snapshots.Schedules.List(), func(c snapshots.ScheduleInfo) bool { return c.LastUnixMs == 0 })
+		})
 		must(r.SetDefault(r.ctx, &DefaultRequest{}))(t)
 		r.failover()
 		if left := r.cat.Snapshots.Schedules.List(); len(left)+len(r.Defaults()) > 0 {
@@ -249,7 +250,7 @@ func TestVolumeFromTheFutureDoesNotWait(t *testing.T) {
 	})
 }
 
-// A volume's own schedule takes over the backups of its default schedule, whether or not that has been applied yet.
+// A volume's own schedule takes over the backups of its default schedule, however soon after the creation it is set.
 func TestOwnScheduleInheritsFromTheDefault(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {

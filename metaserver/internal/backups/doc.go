@@ -11,7 +11,7 @@
 //	collect.go                 decide which prunes delete objects
 //	damage.go, scrub.go        mark damaged backups, upload their data again, and read all data regularly
 //	schedule.go, retention.go  back up scheduled snapshots, and delete old backups
-//	defaults*.go, coverage.go  apply the default schedules, and report the volumes without backups
+//	defaults*.go, coverage.go  look up default schedules, and report the volumes without backups
 //	settings*.go               keep the settings of deleted volumes, and restore them
 //	orphans.go                 find and delete the backups of deleted volumes
 //	salvage.go                 keep the backups from before a salvage
@@ -65,7 +65,7 @@
 //  14. Whether a schedule or a standby is late depends on the age of its newest protected snapshot (backuporder.Late), and
 //     never on the progress of a job. Manifests have the interval, so that a standby needs nothing else from its source.
 //  15. A schedule ends only on a request to end it: its removal, that of its default schedule, or the exempting label. A
-//     move or another label can only replace a copy of a default schedule, and the reply says so.
+//     move or another label can only replace one default schedule with another, and the reply says so.
 //  16. No clock decides which data is newer. A manifest has the cut of its snapshot, and a mark if a backup of a later cut
 //     may have started before it (package backuporder). The mark is set in the transaction that allocates the id. A schedule
 //     backs up only a cut above that of the latest backup, so retention can rely on the order of ids.
@@ -76,4 +76,8 @@
 //     their identities, not even in the trash. A volume that the metadata merely lacks is not deleted. The proof is void if the volume
 //     has a later backup or one from a copy of the cluster, and waits out the day after a metadata restore. Only a call deletes
 //     orphaned backups, and each of its transactions checks all this.
+//  19. The schedule of a volume is looked up (scheduleFor). It is its own; else none if it is exempt; else the default schedule
+//     that selects it, unless that would delete what the last one keeps, or its repository is in the way; else the last one. Only
+//     stored rules delete, and only while they are that result. A transaction stores rules only after it has found that they lose
+//     nothing, or that its request allows the loss.
 package backups

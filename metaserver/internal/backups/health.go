@@ -217,7 +217,7 @@ func (b *Backups) late(c *snapshots.Schedule, v *catalog.VolumeRecord) bool {
 	if slices.ContainsFunc(times, func(unixMs int64) bool { return recent(time.UnixMilli(unixMs)) }) {
 		return false
 	}
-	begins := b.begins(c)
+	begins := followers{b}.Begins(c)
 	return begins.IsZero() || !recent(begins)
 }
 

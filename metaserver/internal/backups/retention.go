@@ -57,9 +57,10 @@ func (b *Backups) expired(l *list) (out []*backup) {
 	// A backup is deleted as a whole, so the schedule of each of its volumes has to give it up (invariant 9).
 	votes := map[*backup]int{}
 	now := b.o.Now()
-	for c := range b.o.Catalog.Snapshots.Schedules.All() {
+	schedules := b.o.Catalog.Snapshots.Schedules
+	for c := range schedules.All() {
 		for _, v := range b.volumesOf(c) {
-			if c.Backup.Repository != l.repository {
+			if c.Backup.Repository != l.repository || !schedules.MayDelete(c) {
 				break
 			}
 			family := Family(v)
@@ -164,7 +165,7 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 
 // SetSchedule is snapshots.Schedules.Set with the checks for backups. It also returns the backups that will be deleted.
 func (b *Backups) SetSchedule(ctx context.Context, p *snapshots.ScheduleRequest, deleteBackups bool) (expiring, expiringBackups []string, err error) {
-	p.Current = b.effectiveSchedule
+	p.Current = b.inherited
 	return b.setSchedule(ctx, p, deleteBackups, b.o.Jobs.Repositories.FindWritable)
 }
 

@@ -22,7 +22,7 @@ type Settings struct {
 	Limit  qos.Limit         `json:"limit,omitzero"`
 	// Schedule is zero if the volume had none. Its Repository is an id, not a name.
 	Schedule snapshots.ScheduleSpec `json:"schedule,omitzero"`
-	// Follows means that the schedule was a copy of a default schedule.
+	// Follows means that the schedule came from a default schedule.
 	Follows bool `json:"follows,omitempty"`
 	// Together has the families of the schedule's other volumes.
 	Together []string `json:"together,omitempty"`

@@ -125,7 +125,7 @@ func (b *Backups) restoreSchedule(x *metastore.Tx, r *Revival, group []*Settings
 	template.LastUnixMs = b.lastScheduled(spec.Repository, group[0].Family)
 	schedules := b.o.Catalog.Snapshots.Schedules
 	if d := defaultOf(b.defaults.all, members[0]); group[0].Follows && d != nil {
-		schedules.PutFollower(x, schedules.Follower(template, ids[0]))
+		schedules.PutFollower(x, ids[0], schedules.Follower(template, ids[0], nil))
 		detail := "it follows a default schedule again"
 		if !template.Like(d.template) {
 			detail += fmt.Sprintf(" (%s), which differs from its previous one (%s)", ScheduleText(d.ScheduleSpec), ScheduleText(spec))

@@ -25,6 +25,7 @@ func (vs *Volumes) Label(ctx context.Context, name string, set map[string]string
 			return nil, apierr.New(apierr.Invalid, "%v", err)
 		}
 		if !maps.Equal(rec.Labels, old.Labels) {
+			vs.Reselecting(x, old, rec)
 			vs.put(x, rec)
 		}
 		return rec, nil

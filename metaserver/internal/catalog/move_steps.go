@@ -167,6 +167,7 @@ func (ms *Moves) Switch(ctx context.Context, id layout.VolumeID, access layout.A
 		next.Move.Done += bytes
 		next.Move.Total = next.Move.Done
 		ms.end(next, MoveDone, "")
+		ms.cat.Volumes.Reselecting(x, now.VolumeRecord, next)
 		ms.discard(x, now.Name+" (old copy)", now.Pool, now.CopyID(), now.copysets())
 		return nil
 	})

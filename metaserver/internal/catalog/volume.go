@@ -159,6 +159,10 @@ func (v *VolumeRecord) raised() *VolumeRecord {
 
 // Volumes holds the records of the volumes outside the trash.
 type Volumes struct {
+	// Reselecting is called with the turn held when a call changes the labels of a volume, or a move its pool. It may add to the
+	// transaction, and must be set before the catalog is shared.
+	Reselecting func(x *metastore.Tx, old, next *VolumeRecord)
+
 	cat *Catalog
 	// placed counts the calls of place, so that each has a random source of its own.
 	placed atomic.Uint64
@@ -180,7 +184,7 @@ type Volumes struct {
 }
 
 func newVolumes(cat *Catalog) *Volumes {
-	vs := &Volumes{cat: cat}
+	vs := &Volumes{cat: cat, Reselecting: func(*metastore.Tx, *VolumeRecord, *VolumeRecord) {}}
 	vs.mu.RWMutex = &cat.w.RWMutex
 	vs.mu.records = map[layout.VolumeID]*VolumeRecord{}
 	vs.mu.names = map[string]layout.VolumeID{}

@@ -48,7 +48,9 @@ type Recoverer struct {
 	mu struct {
 		sync.Mutex
 		pending map[string]*pending
-		errors  []string
+		// reserved counts the pending records that have each volume.
+		reserved map[layout.VolumeID]int
+		errors   []string
 	}
 }
 
@@ -57,9 +59,10 @@ func Open(ctx context.Context, o Options) (*Recoverer, error) {
 	r := &Recoverer{o: o, turn: make(chan struct{}, 1)}
 	r.turn <- struct{}{}
 	r.mu.pending = map[string]*pending{}
+	r.mu.reserved = map[layout.VolumeID]int{}
 	o.Backups.Reserve(r.reserved)
 	return r, metastore.LoadAll(ctx, o.Store, pendingTable, func(key string, p *pending) error {
-		r.mu.pending[key] = p
+		r.setLocked(key, p)
 		return nil
 	})
 }

@@ -57,7 +57,7 @@ func (r *Recoverer) planDefaults(p *plan) {
 	}
 }
 
-// planReplacement says so if a recovered schedule replaces copies of default schedules. One without backups takes over theirs.
+// planReplacement says so if a recovered schedule replaces default schedules. One without backups takes over theirs.
 func (p *plan) planReplacement(out *schedulePlan) {
 	replaces := false
 	backedUp := false
@@ -111,20 +111,14 @@ func (r *Recoverer) createDefaults(ctx context.Context, p *plan) error {
 	return nil
 }
 
-// reserved returns the volumes of the pending records.
-func (r *Recoverer) reserved() map[layout.VolumeID]bool {
+// reserved reports whether a pending record has a volume.
+func (r *Recoverer) reserved(id layout.VolumeID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := map[layout.VolumeID]bool{}
-	for _, p := range r.mu.pending {
-		for _, id := range p.Volumes {
-			out[id] = true
-		}
-	}
-	return out
+	return r.mu.reserved[id] > 0
 }
 
-// awaitsLabels reports whether p is the copy of a default schedule whose volume has not got its labels yet.
+// awaitsLabels reports whether p follows a default schedule, and its volume has not got its labels yet.
 func (r *Recoverer) awaitsLabels(p *pending) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -43,7 +43,7 @@ type description struct {
 	Volumes    []volume   `json:"volumes"`
 	Schedules  []schedule `json:"schedules"`
 	Targets    []target   `json:"targets"`
-	// Defaults are in order of precedence. Schedules also has each volume's copy of one.
+	// Defaults are in order of precedence. Schedules also has the schedule of each volume that follows one.
 	Defaults []defaultSchedule `json:"defaults,omitempty"`
 	// Deleted has the deleted volumes that still have backups, sorted by family, as far as their labels fit into labelsMax.
 	Deleted []*backups.Settings `json:"deleted,omitempty"`

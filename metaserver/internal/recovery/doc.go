@@ -10,7 +10,7 @@
 //
 // Invariants:
 //
-//  1. Nothing that exists is changed or deleted, except that a recovered schedule replaces a volume's copy of a default
+//  1. Nothing that exists is changed or deleted, except that a recovered schedule replaces a volume's default
 //     schedule. A volume is recognized by its NAA designator, not by its name.
 //  2. A plan depends only on the repository and on what exists, so a repeated recovery continues an interrupted one.
 //  3. No access entry is added without the CHAP secret that it had, and no volume of this cluster is exposed to the lost

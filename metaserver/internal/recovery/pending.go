@@ -62,21 +62,37 @@ func (p *pending) key() string {
 }
 
 // update changes the table, and then the same records in memory.
-func (r *Recoverer) update(ctx context.Context, change func(*metastore.Tx), apply func(map[string]*pending)) error {
+func (r *Recoverer) update(ctx context.Context, change func(*metastore.Tx), apply func()) error {
 	return r.o.Catalog.Writer().Update(ctx, func(x *metastore.Tx) error {
 		x.Quiet = true
 		change(x)
 		x.Apply(func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			apply(r.mu.pending)
+			apply()
 		})
 		return nil
 	})
 }
 
+// setLocked replaces a record in memory, or removes it if p is nil.
+func (r *Recoverer) setLocked(key string, p *pending) {
+	if old := r.mu.pending[key]; old != nil {
+		for _, id := range old.Volumes {
+			r.mu.reserved[id]--
+		}
+	}
+	delete(r.mu.pending, key)
+	if p != nil {
+		r.mu.pending[key] = p
+		for _, id := range p.Volumes {
+			r.mu.reserved[id]++
+		}
+	}
+}
+
 func (r *Recoverer) put(ctx context.Context, p *pending) error {
-	return r.update(ctx, func(x *metastore.Tx) { x.Put(pendingTable, p.key(), p) }, func(m map[string]*pending) { m[p.key()] = p })
+	return r.update(ctx, func(x *metastore.Tx) { x.Put(pendingTable, p.key(), p) }, func() { r.setLocked(p.key(), p) })
 }
 
 // promised returns the volumes of the pending LUNs, by IQN.
@@ -94,7 +110,10 @@ func (r *Recoverer) promised() map[string][]layout.VolumeID {
 
 // RecoverAfterRestore drops all pending work, because an administrator may have done and undone it in the lost history.
 func (r *Recoverer) RecoverAfterRestore(ctx context.Context) error {
-	return r.update(ctx, func(x *metastore.Tx) { x.DeleteAll(pendingTable, "") }, func(m map[string]*pending) { clear(m) })
+	return r.update(ctx, func(x *metastore.Tx) { x.DeleteAll(pendingTable, "") }, func() {
+		clear(r.mu.pending)
+		clear(r.mu.reserved)
+	})
 }
 
 // Run sets up the volumes whose restores have ended, until ctx is done or the store becomes unusable.
@@ -140,7 +159,7 @@ func (r *Recoverer) advance(ctx context.Context, key string) error {
 	if err != nil {
 		return err
 	}
-	return r.update(ctx, func(x *metastore.Tx) { x.Delete(pendingTable, key) }, func(m map[string]*pending) { delete(m, key) })
+	return r.update(ctx, func(x *metastore.Tx) { x.Delete(pendingTable, key) }, func() { r.setLocked(key, nil) })
 }
 
 // namesOf returns the names of a record's volumes that still exist, and whether all of those are complete.

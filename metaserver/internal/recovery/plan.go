@@ -31,7 +31,7 @@ const (
 // local is the state of this cluster.
 type local struct {
 	view *catalog.View
-	// scheduled has the volumes with a schedule of their own, and followed the copies of default schedules, in portable form.
+	// scheduled has the volumes with a schedule of their own, and followed the schedules of the others, in portable form.
 	scheduled    map[layout.VolumeID]bool
 	followed     map[layout.VolumeID]snapshots.ScheduleSpec
 	repositories []*jobs.Repository

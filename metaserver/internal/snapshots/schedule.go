@@ -108,9 +108,8 @@ type ScheduleRequest struct {
 
 // Schedules holds the schedules. A volume is in at most one schedule.
 type Schedules struct {
-	// Begins returns the time after which the scheduled times of a schedule count, or the zero time if its first snapshot is due
-	// immediately. It is called with the turn or the lock held, and may be nil. It must be set before the snapshots are shared.
-	Begins func(*Schedule) time.Time
+	// Followers may be nil. It must be set before the snapshots are shared.
+	Followers Followers
 
 	s *Snapshots
 	// orphans are the keys of calendars without a schedule. The turn guards them.
@@ -251,7 +250,7 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 			cs.leave(x, c.Volumes)
 			return p.checkRemoval(c.Volumes)
 		}
-		e := cs.expiring(c, p.SpareFollowers)
+		e := cs.expiring(c, cs.Of, p.SpareFollowers)
 		if len(e.lost) > 0 && !p.Delete {
 			return lossError(e.lost)
 		}
@@ -343,7 +342,7 @@ func (cs *Schedules) List() []ScheduleInfo {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
 	var out []ScheduleInfo
-	for _, c := range cs.mu.all {
+	for c := range cs.All() {
 		info := ScheduleInfo{Schedule: c, Names: cs.names(c), Due: cs.Next(c, cs.s.o.Now()), Paused: cs.Paused(c)}
 		if r := cs.newest(c); r != nil && c.LastUnixMs != 0 {
 			info.NewestUnixMs = r.CreatedUnixMs
@@ -416,8 +415,18 @@ func (cs *Schedules) take(ctx context.Context, c *Schedule, now time.Time) (unix
 	return all[0].Records[0].CreatedUnixMs, nil
 }
 
-// serve takes a schedule's snapshot and deletes its expired ones.
+// serve takes a schedule's snapshot and deletes its expired ones. A schedule that is not stored yet is only stored, and stays due.
 func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
+	cs.mu.RLock()
+	stored := cs.Stored(c.Volumes[0]) == c
+	cs.mu.RUnlock()
+	if c.Follows() && !stored {
+		return cs.s.update(ctx, func(x *metastore.Tx) error {
+			cs.Followers.Store(x, c.Volumes[0])
+			return nil
+		})
+	}
+
 	taken, failed := cs.take(ctx, c, cs.s.o.Now())
 	uptime := cs.s.o.Store.Uptime.Now()
 	if failed == nil {

@@ -2,8 +2,6 @@ package snapshots
 
 import (
 	"cmp"
-	"iter"
-	"maps"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -63,9 +61,6 @@ func (cs *Schedules) setBackup(c *Schedule, p *ScheduleRequest) (err error) {
 	c.Backup = next
 	return err
 }
-
-// All yields the schedules in no particular order. The caller holds the turn or the lock.
-func (cs *Schedules) All() iter.Seq[*Schedule] { return maps.Values(cs.mu.all) }
 
 // Paused returns why a schedule neither takes nor deletes snapshots and backups, or "". One volume pauses its whole group.
 // The caller holds the turn or the lock.

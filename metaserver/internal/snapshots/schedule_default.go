@@ -2,6 +2,7 @@ package snapshots
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"time"
 
@@ -11,14 +12,65 @@ import (
 )
 
 const (
-	// followerBit is set in the id of a schedule that is a volume's copy of a default schedule. The other bits are the id of
+	// followerBit is set in the id of a schedule with which a volume follows a default schedule. The other bits are the id of
 	// the volume. This is hidden state: see metaserver/DESIGN.md.
 	followerBit = 1 << 63
 	// spreadMax bounds the time over which the followers of a default schedule are spread.
 	spreadMax = 15 * time.Minute
 )
 
-// Follows reports whether c is a volume's copy of a default schedule. c may be nil.
+// Followers looks up the schedules of the volumes that have none of their own. The stored record of such a volume has the
+// time of its last snapshot, and the rules that it has last followed. The caller of each method holds the turn or the lock.
+type Followers interface {
+	// Of returns the schedule of a volume, or nil. It returns the stored record itself if that is up to date.
+	Of(id layout.VolumeID) *Schedule
+	// Candidates yields the volumes that may have a schedule without a stored record.
+	Candidates() iter.Seq[layout.VolumeID]
+	// Begins returns the time after which the scheduled times of a schedule count, or the zero time if its first snapshot is due
+	// immediately.
+	Begins(c *Schedule) time.Time
+	// Store adds the schedule of a volume to x, before its first snapshot under those rules. The caller holds the turn.
+	Store(x *metastore.Tx, id layout.VolumeID)
+}
+
+// Stored returns the stored schedule of a volume, or nil. The caller holds the turn or the lock.
+func (cs *Schedules) Stored(id layout.VolumeID) *Schedule { return cs.mu.byVolume[id] }
+
+// Of returns the schedule of a volume, or nil. The caller holds the turn or the lock.
+func (cs *Schedules) Of(id layout.VolumeID) *Schedule {
+	c := cs.Stored(id)
+	if cs.Followers == nil || c != nil && !c.Follows() {
+		return c
+	}
+	return cs.Followers.Of(id)
+}
+
+// All yields the schedules in no particular order. The caller holds the turn or the lock.
+func (cs *Schedules) All() iter.Seq[*Schedule] {
+	return func(yield func(*Schedule) bool) {
+		visit := func(c *Schedule) bool { return c == nil || yield(c) }
+		for _, c := range cs.mu.all {
+			if !visit(cs.Of(c.Volumes[0])) {
+				return
+			}
+		}
+		if cs.Followers == nil {
+			return
+		}
+		for id := range cs.Followers.Candidates() {
+			if cs.Stored(id) == nil && !visit(cs.Of(id)) {
+				return
+			}
+		}
+	}
+}
+
+// MayDelete reports whether the rules of c are stored, and still apply. The caller holds the turn or the lock.
+func (cs *Schedules) MayDelete(c *Schedule) bool {
+	return cs.Stored(c.Volumes[0]) == c && cs.Of(c.Volumes[0]) == c
+}
+
+// Follows reports whether c comes from a default schedule. c may be nil.
 func (c *Schedule) Follows() bool { return c != nil && c.ID&followerBit != 0 }
 
 // delay returns how long after the scheduled times c runs. The multiplier is the golden ratio, which spreads consecutive
@@ -34,10 +86,10 @@ func (c *Schedule) delay() time.Duration {
 // Next is Schedule.Next, except that the first snapshot waits for a scheduled time after Begins. The caller holds the turn or
 // the lock.
 func (cs *Schedules) Next(c *Schedule, now time.Time) time.Time {
-	if c.LastUnixMs != 0 || cs.Begins == nil {
+	if c.LastUnixMs != 0 || cs.Followers == nil {
 		return c.Next(now)
 	}
-	if begins := cs.Begins(c); !begins.IsZero() {
+	if begins := cs.Followers.Begins(c); !begins.IsZero() {
 		if first := c.After(begins); first.After(now) {
 			return first
 		}
@@ -112,10 +164,9 @@ func (cs *Schedules) instance(template *Schedule, id uint64, volumes ...layout.V
 	return &c
 }
 
-// Follower returns the schedule with which a volume would follow a template. The caller holds the turn or the lock.
-func (cs *Schedules) Follower(template *Schedule, volume layout.VolumeID) *Schedule {
+// Follower returns the schedule with which a volume would follow a template after old, which may be nil.
+func (cs *Schedules) Follower(template *Schedule, volume layout.VolumeID, old *Schedule) *Schedule {
 	c := cs.instance(template, followerBit|uint64(volume), volume)
-	old := cs.Of(volume)
 	if old == nil {
 		return c
 	}
@@ -126,15 +177,22 @@ func (cs *Schedules) Follower(template *Schedule, volume layout.VolumeID) *Sched
 	return c
 }
 
-// Expiring returns the names of the snapshots that the result of Follower would delete, and those of them that are kept
-// now. The caller holds the turn or the lock.
-func (cs *Schedules) Expiring(c *Schedule) (all, lost []string) {
-	e := cs.expiring(c, false)
+// Expiring returns the names of the snapshots that the result of Follower would delete, and those of them that old keeps.
+// The caller holds the turn or the lock.
+func (cs *Schedules) Expiring(c, old *Schedule) (all, lost []string) {
+	e := cs.expiring(c, func(layout.VolumeID) *Schedule { return old }, false)
 	return e.all, e.lost
 }
 
-// PutFollower adds the result of Follower to x, in two changes. Its volume has no schedule of its own.
-func (cs *Schedules) PutFollower(x *metastore.Tx, c *Schedule) {
+// PutFollower adds the result of Follower to x, or for nil the removal of the record, in at most two changes. The volume has no
+// schedule of its own.
+func (cs *Schedules) PutFollower(x *metastore.Tx, volume layout.VolumeID, c *Schedule) {
+	if c == cs.Stored(volume) {
+		return
+	}
+	if c == nil {
+		c = &Schedule{ID: followerBit | uint64(volume)}
+	}
 	cs.put(x, c)
 	if c.Calendar != nil {
 		x.Put(calendarTable, c.key(), c.Calendar)
@@ -142,11 +200,6 @@ func (cs *Schedules) PutFollower(x *metastore.Tx, c *Schedule) {
 		x.Delete(calendarTable, c.key())
 	}
 	x.Apply(func() { cs.orphans = slices.DeleteFunc(cs.orphans, func(key string) bool { return key == c.key() }) })
-}
-
-// RemoveFollower adds to x that a volume no longer follows a default schedule, in two changes.
-func (cs *Schedules) RemoveFollower(x *metastore.Tx, volume layout.VolumeID) {
-	cs.PutFollower(x, &Schedule{ID: followerBit | uint64(volume)})
 }
 
 // Add gives new volumes a common schedule of their own, in at most three changes.

@@ -36,7 +36,7 @@ func (c *Schedule) unkept(records []*Record, later ...time.Time) (out []*Record)
 // expired returns the snapshots that the rules of a schedule do not keep and that are neither in use nor from before a recent
 // restore; c may be nil. The caller holds the turn.
 func (cs *Schedules) expired(c *Schedule) (out []*Record) {
-	if c == nil || cs.Paused(c) != "" {
+	if c == nil || !cs.MayDelete(c) || cs.Paused(c) != "" {
 		return nil
 	}
 	for _, id := range c.Volumes {
@@ -63,10 +63,10 @@ type expiry struct {
 	spared []*Record
 }
 
-// expiring returns the expiry of a new schedule. The caller holds the turn or the lock.
-func (cs *Schedules) expiring(c *Schedule, spareFollowers bool) (e expiry) {
+// expiring returns the expiry of a new schedule. of returns the current one of a volume. The caller holds the turn or the lock.
+func (cs *Schedules) expiring(c *Schedule, of func(layout.VolumeID) *Schedule, spareFollowers bool) (e expiry) {
 	for _, id := range c.Volumes {
-		old := cs.Of(id)
+		old := of(id)
 		records := slices.DeleteFunc(slices.Clone(cs.s.of(id)), func(r *Record) bool { return r.State != Ready && r.State != Cutting })
 		for r, isLost := range c.expiring(old, records, cs.s.o.Now()) {
 			if isLost && spareFollowers && old.Follows() && r.State == Ready {
@@ -103,9 +103,6 @@ func (c *Schedule) expiring(old *Schedule, records []*Record, now time.Time) ite
 		}
 	}
 }
-
-// Of returns the schedule of a volume, or nil. The caller holds the turn or the lock.
-func (cs *Schedules) Of(id layout.VolumeID) *Schedule { return cs.mu.byVolume[id] }
 
 // lossError returns the error for a schedule that would delete snapshots.
 func lossError(lost []string) error {

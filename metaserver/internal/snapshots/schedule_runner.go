@@ -74,7 +74,7 @@ func (cs *Schedules) work(ctx context.Context) {
 func (cs *Schedules) due() (out []*Schedule) {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	for _, c := range cs.mu.all {
+	for c := range cs.All() {
 		if cs.dueLocked(c) {
 			out = append(out, c)
 		}
@@ -97,7 +97,7 @@ func (cs *Schedules) dueLocked(c *Schedule) bool {
 func (cs *Schedules) claim(c *Schedule) bool {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if cs.mu.all[c.ID] != c || !cs.dueLocked(c) || len(cs.mu.running) >= runningMax {
+	if cs.Of(c.Volumes[0]) != c || !cs.dueLocked(c) || len(cs.mu.running) >= runningMax {
 		return false
 	}
 	cs.mu.running[c.ID] = true
