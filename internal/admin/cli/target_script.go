@@ -21,8 +21,8 @@ func targetScript() *cobra.Command {
 	c := newCommand("script TARGET --system SYSTEM", "Print or write the scripts that connect the hosts of a target", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
 			q.System = hostscript.FindSystem(system)
-			if q.System == nil || !q.System.HasScript() {
-				return fmt.Errorf("--system %q: choose linux, esxi or windows", system)
+			if q.System == nil {
+				return fmt.Errorf("--system %q: choose linux, esxi, windows or qemu", system)
 			}
 			t, err := inv.Admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: args[0]})
 			switch {
@@ -46,10 +46,13 @@ as it is.
 
 It has the CHAP secret that ashlar has generated for its host, which requires the
 role operator. It asks for a secret that you have chosen, unless the environment
-variable CHAP_SECRET has it.`
+variable CHAP_SECRET has it. With --host, -o json has the generated secret in
+the field chap_secret.
+
+For qemu, the output is no script: it has the options of a VM for each volume.`
 	c.Example = "  ashlar target script prod --system esxi --dir scripts\n" +
 		"  ashlar target script kvm --system linux --host kvm-1 | ssh root@kvm-1 sh"
-	c.Flags().StringVar(&system, "system", "", "`SYSTEM` of the hosts: linux, esxi or windows")
+	c.Flags().StringVar(&system, "system", "", "`SYSTEM` of the hosts: linux, esxi, windows or qemu")
 	c.Flags().StringVar(&q.Host, "host", "", "print the script of the host with this `NAME` or IQN")
 	c.Flags().StringVar(&dir, "dir", "", "write the script of each host to a file in `DIR`")
 	c.MarkFlagsMutuallyExclusive("host", "dir")
@@ -89,7 +92,7 @@ func (inv *invocation) writeScripts(ctx context.Context, t *metav1.Target, q hos
 		if err := atomicfile.Write(s.FileName, []byte(s.Text), 0o600); err != nil {
 			return err
 		}
-		s.Text = "" // the output needs no secrets
+		s.Text, s.ChapSecret = "", "" // the output needs no secrets
 		for _, note := range s.Notes {
 			if !slices.Contains(notes, note) {
 				notes = append(notes, note)

@@ -20,12 +20,12 @@ type System struct {
 	Find string
 	// run says how to run the script or the commands.
 	run string
-	// script makes the script, and scriptSuffix ends its file name. QEMU has none.
+	// script makes the script; QEMU has none. scriptSuffix ends the name of the file.
 	script       func(v *scriptValues) string
 	scriptSuffix string
 }
 
-// HasScript reports whether ForTarget supports the system.
+// HasScript reports whether the system gets a script, and not the options for a VM.
 func (s *System) HasScript() bool { return s.script != nil }
 
 // findESXiAdapter prints the name of the software iSCSI adapter of an ESXi host, and esxiAdapter expands to it.
@@ -48,7 +48,7 @@ var Systems = []System{
 		Key: "esxi", Name: "ESXi", Find: "esxcli iscsi adapter get --adapter=" + esxiAdapter, script: esxiScript, scriptSuffix: ".sh",
 		run: `Run the script in the ESXi Shell of its host, with "sh FILE".`,
 	},
-	{Key: "qemu", Name: "QEMU", run: "Add the options to those of your VM."},
+	{Key: "qemu", Name: "QEMU", scriptSuffix: ".txt", run: "Add the options to those of your VM."},
 }
 
 // FindSystem returns the system with the given key, or nil. "kvm" is an alias for "qemu".
@@ -102,16 +102,8 @@ func (b *Binding) Advice(s *System) string {
 		}
 		return strings.Join(out, " ")
 	}
-	if b.ChapUser != "" && b.ChapSecret == "" {
-		out = append(out, "SECRET stands for the CHAP secret, in single quotes.")
-	}
-	if b.mutualUser != "" {
-		out = append(out, fmt.Sprintf("The commands set up one-way CHAP: for mutual CHAP, also give the host the target's user %q and its secret.", b.mutualUser))
-	}
-	if portals, _ := b.usablePortals(); len(portals) > 1 {
-		out = append(out, "QEMU has no multipath, so the VM uses the first portal only.")
-	}
-	return strings.Join(out, " ")
+	portals, _ := b.usablePortals()
+	return strings.Join(append(out, qemuLogin{host: b.hosts()[0]}.notes(len(portals))...), " ")
 }
 
 // Commands returns the lines that attach the volume on a system: its script, or the options of QEMU. If there are none, Remark explains why.
@@ -121,7 +113,8 @@ func (b *Binding) Commands(s *System) []string {
 		return nil
 	}
 	if !s.HasScript() {
-		return qemuCommands(b, portals)
+		q := qemuLogin{b.Target, portals[0], b.hosts()[0]}
+		return append(q.storeSecret(), q.command(&metav1.LUN{Lun: b.LUN}))
 	}
 	v := &scriptValues{
 		target: b.Target, group: b.Volume, allow: "ashlar volume bind " + quoteShell(b.Volume) + " --to",
@@ -159,32 +152,6 @@ func (b *Binding) All(printScript func(s *System) string) (out []string) {
 		}
 	}
 	return out
-}
-
-// qemuCommands gives each value as an option of its own, since a URL cannot hold every name. The secret is in a file, so that it is not
-// in the process list. QEMU takes the whole file as the secret, so it must not end with a newline.
-func qemuCommands(b *Binding, portals []portal) []string {
-	line := "qemu-system-x86_64 -drive if=virtio,format=raw,discard=unmap,file.driver=iscsi,file.transport=tcp" +
-		",file.portal=" + quoteQEMU(portals[0].String()) + ",file.target=" + quoteQEMU(b.Target) + ",file.lun=0"
-	initiator := ",file.initiator-name=" + quoteQEMU(b.Initiator)
-	if b.Initiator == "*" { // any name will do, and QEMU has one
-		initiator = ""
-	}
-	if b.ChapUser == "" {
-		return []string{line + initiator}
-	}
-	// The NAA at the end of the target's name keeps the secrets of several volumes apart.
-	id := "chap-" + b.Target[strings.LastIndexByte(b.Target, '.')+1:]
-	secret := "SECRET"
-	if b.ChapSecret != "" {
-		secret = quoteShell(b.ChapSecret)
-	}
-	return []string{
-		"install -m 600 /dev/null " + quoteShell(id),
-		"printf %s " + secret + " >" + quoteShell(id),
-		line + ",file.user=" + quoteQEMU(b.ChapUser) + ",file.password-secret=" + quoteQEMU(id) + initiator +
-			" -object secret,id=" + quoteQEMU(id) + ",file=" + quoteQEMU(id),
-	}
 }
 
 // portal is an address in the commands. port has only digits.
@@ -227,7 +194,3 @@ func (b *Binding) usablePortals() (portals []portal, remarks []string) {
 
 // quoteShell returns text as one POSIX shell word, quoted only if necessary.
 func quoteShell(text string) string { return action.QuoteUnless(text, "_.:@/-") }
-
-// quoteQEMU returns text as a QEMU option value on a shell command line. Commas are doubled, because a single one would
-// end the value.
-func quoteQEMU(text string) string { return quoteShell(strings.ReplaceAll(text, ",", ",,")) }

@@ -18,7 +18,6 @@ import (
 
 // Request selects the script of a target.
 type Request struct {
-	// System must have a script.
 	System *System
 	// Host is the readable name or the initiator name of one host. Empty selects all hosts, unless they would get each other's secrets.
 	Host string
@@ -44,6 +43,9 @@ type Script struct {
 	Text     string   `json:"text"`
 	// Host is the name of the only host, if one was selected.
 	Host string `json:"host,omitempty"`
+	// ChapUser is that of the only host, and ChapSecret its secret if the cluster has generated it.
+	ChapUser   string `json:"chap_user,omitempty"`
+	ChapSecret string `json:"chap_secret,omitempty"`
 	// HasSecrets is set if Text has CHAP secrets.
 	HasSecrets bool `json:"has_secrets"`
 	// Notes are sentences for the administrator.
@@ -82,6 +84,9 @@ func ForTarget(ctx context.Context, admin metav1.AdminClient, trust metav1.Trust
 	}
 	if q.Host == "" && NeedsHost(t) {
 		return nil, fmt.Errorf("each host of %s has a CHAP secret and so a script of its own: add --host NAME for one, or --dir DIR for all", w.values.group)
+	}
+	if q.Host == "" && !q.System.HasScript() && len(t.GetInitiators()) > 1 {
+		return nil, fmt.Errorf("each host of %s has options of its own: add --host NAME for one, or --dir DIR for all", w.values.group)
 	}
 	return w.script(ctx, q.Host)
 }
@@ -174,12 +179,21 @@ func (w *targetWriter) script(ctx context.Context, host string) (*Script, error)
 		s.FileName = notInFileNames.ReplaceAllString(s.Host, "_") + w.system.scriptSuffix
 	}
 	s.Notes = append(s.Notes, omitted...)
-	s.Text = w.system.script(&v)
+	if len(v.hosts) == 1 {
+		s.ChapUser, s.ChapSecret = v.hosts[0].GetChapUser(), v.hosts[0].GetChapSecret()
+	}
 	s.HasSecrets = slices.ContainsFunc(v.hosts, func(i *metav1.Initiator) bool { return i.GetChapSecret() != "" })
 	s.Notes = append(s.Notes, w.system.run)
 	if s.HasSecrets {
 		s.Notes = append(s.Notes, "A script has the CHAP secret of its host: keep it from other users and hosts, and delete it afterwards.")
 	}
+	if !w.system.HasScript() {
+		q := qemuLogin{v.target, v.portals[0], v.hosts[0]}
+		s.Text = q.text(w.target.GetLuns())
+		s.Notes = append(s.Notes, q.notes(len(v.portals))...)
+		return s, nil
+	}
+	s.Text = w.system.script(&v)
 	s.Notes = append(s.Notes, w.system.secretNotes(v.hosts, v.secrets)...)
 	return s, nil
 }
