@@ -112,6 +112,10 @@ func parseSnapshotGroup(arg string) (volumes []string, name string, err error) {
 
 // findSnapshot returns the named snapshot, without its space usage.
 func findSnapshot(ctx context.Context, inv *invocation, volume, name string) (*metav1.Snapshot, error) {
+	name, err := inv.resolveSnapshot(ctx, name, volume)
+	if err != nil {
+		return nil, err
+	}
 	return callWithTimeout(ctx, inv, inv.Admin.ShowSnapshot, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
 }
 
@@ -198,6 +202,9 @@ func snapshotList() *cobra.Command {
 func snapshotShow() *cobra.Command {
 	c := newCommand("show VOLUME@NAME", "Show a snapshot and its space usage", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		volume, name, err := parseSnapshotName(args[0])
+		if err == nil {
+			name, err = inv.resolveSnapshot(ctx, name, volume)
+		}
 		if err != nil {
 			return err
 		}
@@ -225,7 +232,7 @@ func snapshotShow() *cobra.Command {
 			o.Lost.write(w)
 		})
 	})
-	c.Long = c.Short + ".\n\n" + snapshotSpaceHelp
+	c.Long = c.Short + ".\n\n" + latestSnapshotHelp + "\n\n" + snapshotSpaceHelp
 	return c
 }
 

@@ -96,6 +96,9 @@ func volumeClone() *cobra.Command {
 	c := newCommand("clone VOLUME[,VOLUME...]@NAME NEW-NAME[,NEW-NAME...]", "Create writable clones of a snapshot", cobra.ExactArgs(2),
 		func(ctx context.Context, inv *invocation, args []string) error {
 			volumes, snapshot, err := parseSnapshotGroup(args[0])
+			if err == nil {
+				snapshot, err = inv.resolveSnapshot(ctx, snapshot, volumes...)
+			}
 			if err != nil {
 				return err
 			}

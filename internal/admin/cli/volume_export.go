@@ -80,7 +80,7 @@ func volumeExport() *cobra.Command {
 				return err
 			}
 			defer release()
-			x := &exporter{inv: inv, m: m, zeroLost: zeroLost, out: exportOut{Snapshot: args[0], File: args[1], SizeBytes: m.GetSize()}}
+			x := &exporter{inv: inv, m: m, zeroLost: zeroLost, out: exportOut{Snapshot: volume + "@" + m.GetName(), File: args[1], SizeBytes: m.GetSize()}}
 			if err := x.checkLost(ctx); err != nil {
 				return err
 			}
@@ -95,14 +95,14 @@ func volumeExport() *cobra.Command {
 			}
 			x.noteImport(ctx)
 			if x.out.Lost != nil {
-				inv.Err.Note("The image has zeroes in place of the lost ranges. To list all of them: ashlar volume diff %s --to %s", volume, name)
+				inv.Err.Note("The image has zeroes in place of the lost ranges. To list all of them: ashlar volume diff %s --to %s", volume, m.GetName())
 			}
 			return inv.Print(x.out, func(w io.Writer) {
 				writeRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
 				x.out.Lost.write(w)
 			})
 		})
-	c.Long = exportHelp
+	c.Long = exportHelp + "\n\n" + latestSnapshotHelp
 	c.Example = "  ashlar volume export vm-1@monday vm-1.raw\n  ashlar volume export vm-1@monday - | zstd > vm-1.raw.zst"
 	c.Flags().BoolVar(&force, "force", false, "overwrite FILE, and start over if FILE.part cannot be resumed")
 	c.Flags().BoolVar(&zeroLost, "zero-lost", false, "write zeroes in place of blocks that were lost in a salvage, and list them")

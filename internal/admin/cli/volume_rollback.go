@@ -27,6 +27,9 @@ func volumeRollback() *cobra.Command {
 			if q.Volumes, err = parseRollbacks(args[0], to); err != nil {
 				return err
 			}
+			if err := inv.resolveSources(ctx, q.GetVolumes()); err != nil {
+				return err
+			}
 			names := collect(q.GetVolumes(), (*metav1.VolumeRollback).GetName)
 			wasFilling, err := inv.filling(ctx, names)
 			if err != nil {
@@ -106,6 +109,19 @@ func parseRollbacks(arg, to string) (rollbacks []*metav1.VolumeRollback, err err
 		rollbacks = append(rollbacks, r)
 	}
 	return rollbacks, nil
+}
+
+// resolveSources resolves the name of the snapshot if it is one of other volumes.
+func (inv *invocation) resolveSources(ctx context.Context, rollbacks []*metav1.VolumeRollback) error {
+	owners := collect(rollbacks, (*metav1.VolumeRollback).GetSnapshotVolume)
+	if slices.Contains(owners, "") {
+		return nil
+	}
+	name, err := inv.resolveSnapshot(ctx, rollbacks[0].GetSnapshot(), owners...)
+	for _, r := range rollbacks {
+		r.Snapshot = name
+	}
+	return err
 }
 
 // rollBack uses RollbackVolume where it can, which older metaservers have too. That call returns no warnings.
