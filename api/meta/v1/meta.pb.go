@@ -1205,7 +1205,12 @@ type ListVolumesRequest struct {
 	// limit is the maximum number of volumes in the reply. 0 means all.
 	Limit uint32 `protobuf:"varint,440,opt,name=limit,proto3" json:"limit,omitempty"`
 	// after is empty, or next from the previous reply.
-	After         string `protobuf:"bytes,441,opt,name=after,proto3" json:"after,omitempty"`
+	After string `protobuf:"bytes,441,opt,name=after,proto3" json:"after,omitempty"`
+	// brief asks only for id, name, size, allocated and labels of each volume, which takes much less time in a large
+	// cluster. It does not apply to the trash.
+	Brief bool `protobuf:"varint,442,opt,name=brief,proto3" json:"brief,omitempty"`
+	// ids, unless empty, restricts the list to these volumes.
+	Ids           []uint64 `protobuf:"varint,443,rep,packed,name=ids,proto3" json:"ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1266,6 +1271,20 @@ func (x *ListVolumesRequest) GetAfter() string {
 		return x.After
 	}
 	return ""
+}
+
+func (x *ListVolumesRequest) GetBrief() bool {
+	if x != nil {
+		return x.Brief
+	}
+	return false
+}
+
+func (x *ListVolumesRequest) GetIds() []uint64 {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
 }
 
 // ChangedVolumes is the result of a call for several volumes.
@@ -10774,13 +10793,15 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
 	"\n" +
-	"\b_reserve\"y\n" +
+	"\b_reserve\"\xa3\x01\n" +
 	"\x12ListVolumesRequest\x12\x18\n" +
 	"\adeleted\x18\n" +
 	" \x01(\bR\adeleted\x12\x1b\n" +
 	"\bselector\x18\xd4\x02 \x01(\tR\bselector\x12\x15\n" +
 	"\x05limit\x18\xb8\x03 \x01(\rR\x05limit\x12\x15\n" +
-	"\x05after\x18\xb9\x03 \x01(\tR\x05after\"\x98\x01\n" +
+	"\x05after\x18\xb9\x03 \x01(\tR\x05after\x12\x15\n" +
+	"\x05brief\x18\xba\x03 \x01(\bR\x05brief\x12\x11\n" +
+	"\x03ids\x18\xbb\x03 \x03(\x04R\x03ids\"\x98\x01\n" +
 	"\x0eChangedVolumes\x120\n" +
 	"\avolumes\x18\x01 \x03(\v2\x16.ashlar.meta.v1.VolumeR\avolumes\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x128\n" +

@@ -82,7 +82,7 @@ func contextNames(context.Context, completionClient, []string) ([]string, error)
 }
 
 func volumeNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
-	r, err := a.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+	r, err := a.ListVolumes(ctx, &metav1.ListVolumesRequest{Brief: true})
 	return collect(r.GetVolumes(), (*metav1.Volume).GetName), err
 }
 

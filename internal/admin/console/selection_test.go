@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-const selectable = `trash_keep_ms: 3600000 volumes {name: "a" snapshots: 2} volumes {name: "b"} volumes {name: "c"}
-	volumes {name: "bound" mapped_to: "iqn.x/0"} volumes {name: "copy" work {kind: "standby"}}`
+const selectable = `trash_keep_ms: 3600000 volumes {id: 1 name: "a" snapshots: 2} volumes {id: 2 name: "b"} volumes {id: 3 name: "c"}
+	volumes {id: 4 name: "bound" mapped_to: "iqn.x/0"} volumes {id: 5 name: "copy" work {kind: "standby"}}`
 
 func TestSnapshotSelection(t *testing.T) {
 	f := newFake(t)

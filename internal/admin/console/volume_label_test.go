@@ -10,12 +10,14 @@ import (
 
 func TestLabels(t *testing.T) {
 	f := newFake(t)
-	const labeled = `name: "pvc-1" labels { key: "claim" value: "Orders" }`
-	f.reply("ListVolumes", `volumes {`+labeled+`} volumes { name: "web" }`)
+	const labeled = `id: 1 name: "pvc-1" labels { key: "claim" value: "Orders" }`
+	f.reply("ListVolumes", `volumes {`+labeled+`} volumes { id: 2 name: "web" }`)
 	f.reply("ShowVolume", labeled)
 	f.see("/volumes?find=order", "", "pvc-1 claim=Orders", "!web")
 	f.see("/volumes?find=claim%3DOrders", "", "pvc-1", "!web")
+	f.called("ListVolumes", "limit: 1000 ids: 1") // only what the page shows is fetched in full
 	f.see("/volumes?find=claim%3DOrd", "", "No volumes match")
+	f.called("ListVolumes", "limit: 1000 brief: true")
 	f.see("/volumes?find=!claim", "", "web", "!pvc-1")
 	f.see("/volume?name=pvc-1", "do=label&key=team&value=shop", "Labels saved", "claim=Orders")
 	f.called("LabelVolume", `name: "pvc-1" set { key: "team" value: "shop" }`)

@@ -36,7 +36,7 @@ var orders = []order{
 }
 
 func volumes(ctx context.Context, v *visit) (data, error) {
-	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Brief: true})
 	if err != nil {
 		return nil, err
 	}
@@ -59,9 +59,35 @@ func volumes(ctx context.Context, v *visit) (data, error) {
 	by := orders[max(slices.IndexFunc(orders, func(o order) bool { return o.Key == v.Field("order") }), 0)]
 	slices.SortStableFunc(found, func(a, b volumeRow) int { return cmp.Compare(by.value(b), by.value(a)) })
 	page := paged(v, found)
+	if page.Rows, err = v.withDetails(ctx, page.Rows); err != nil {
+		return nil, err
+	}
 	addHosts(page.Rows, hosts)
-	backups := slices.ContainsFunc(r.GetVolumes(), func(m *metav1.Volume) bool { return len(m.GetBackups()) > 0 || m.GetBackupGap() != nil })
+	backups := slices.ContainsFunc(page.Rows, func(m volumeRow) bool { return len(m.GetBackups()) > 0 || m.GetBackupGap() != nil })
 	return data{"Volumes": page, "Orders": orders, "Backups": backups}, nil
+}
+
+// withDetails replaces the brief volumes of rows with complete ones. It omits those that have been deleted meanwhile.
+func (v *visit) withDetails(ctx context.Context, rows []volumeRow) (out []volumeRow, err error) {
+	if len(rows) == 0 {
+		return nil, nil
+	}
+	q := &metav1.ListVolumesRequest{}
+	for _, row := range rows {
+		q.Ids = append(q.Ids, row.GetId())
+	}
+	r, err := v.admin.ListVolumes(ctx, q)
+	complete := map[uint64]*metav1.Volume{}
+	for _, m := range r.GetVolumes() {
+		complete[m.GetId()] = m
+	}
+	for _, row := range rows {
+		row.Volume = complete[row.GetId()]
+		if row.Volume != nil {
+			out = append(out, row)
+		}
+	}
+	return out, err
 }
 
 func addHosts(rows []volumeRow, hosts []*host) {

@@ -172,25 +172,35 @@ func (p *View) isBehind(c topology.Copyset, m placement.Peer) bool {
 	return slices.ContainsFunc(p.Cluster.Links.Behind[c.Record.ID], func(l placement.Lag) bool { return l.Chunkserver == m.Chunkserver })
 }
 
-// StoppedCopysets describes the copysets of a volume that have stopped, or returns "" if there are none.
-func (p *View) StoppedCopysets(v *catalog.VolumeRecord) string {
-	if p.young || v.Deleting || v.Trash != nil {
-		return ""
-	}
-	var waiting []layout.CopysetID
-	for _, r := range v.Ranges {
-		for _, id := range r.Copysets {
-			if c, ok := p.copysets[id]; !ok || p.Condition(c) == Stopped {
-				waiting = append(waiting, id)
-			}
+// HasStoppedCopysets reports whether a copyset of a volume has stopped, or is not in the metadata.
+func (p *View) HasStoppedCopysets(v *catalog.VolumeRecord) bool {
+	return !p.young && !v.Deleting && v.Trash == nil && !p.running().covers(v)
+}
+
+// findWhyStopped returns why each stopped copyset has stopped.
+func (p *View) findWhyStopped() map[layout.CopysetID]string {
+	out := map[layout.CopysetID]string{}
+	for _, c := range p.Cluster.Copysets {
+		if p.Condition(c) == Stopped {
+			out[c.Record.ID] = p.WhyStalled(c.Record.ID, c, true)
 		}
 	}
-	slices.Sort(waiting)
-	waiting = slices.Compact(waiting)
+	return out
+}
+
+// StoppedCopysets describes the copysets of a volume that have stopped, or returns "" if there are none.
+func (p *View) StoppedCopysets(v *catalog.VolumeRecord) string {
+	if !p.HasStoppedCopysets(v) {
+		return ""
+	}
+	waiting := slices.Compact(slices.Sorted(p.running().lacking(v)))
 	var out []string
 	for _, id := range first(waiting, listMax) {
-		c, ok := p.copysets[id]
-		out = append(out, p.WhyStalled(id, c, ok))
+		why, known := p.whyStopped()[id]
+		if !known {
+			why = p.WhyStalled(id, topology.Copyset{}, false)
+		}
+		out = append(out, why)
 	}
 	if n := len(waiting) - len(out); n > 0 {
 		out = append(out, fmt.Sprintf("and %d more %s", n, one(n, "copyset", "copysets")))

@@ -10,16 +10,7 @@ import (
 // Sizes come from heartbeats. These functions tell a size of 0 from one that has not been reported.
 
 // AllocatedUnknown reports whether a copyset of a volume has not reported its usage in this term.
-func (p *View) AllocatedUnknown(v *catalog.VolumeRecord) bool {
-	for _, r := range v.Ranges {
-		for _, id := range r.Copysets {
-			if p.copysets[id].Usage == nil {
-				return true
-			}
-		}
-	}
-	return false
-}
+func (p *View) AllocatedUnknown(v *catalog.VolumeRecord) bool { return !p.measured().covers(v) }
 
 // usageUnknown reports whether a chunkserver is not reporting the usage of its disk.
 func usageUnknown(c topology.Chunkserver) bool { return !c.Up || !c.Heard || c.Capacity == 0 }

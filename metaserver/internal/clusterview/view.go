@@ -47,6 +47,10 @@ type View struct {
 	oneCopy func() map[layout.CopysetID]int64
 	// degraded is findDegraded, computed once.
 	degraded func() map[layout.CopysetID]bool
+	// running has the copysets that have not stopped, and measured those that have reported their usage. whyStopped has
+	// WhyStalled for each stopped one. All are computed once, because each volume needs them.
+	running, measured func() copysetSet
+	whyStopped        func() map[layout.CopysetID]string
 	// hostNames is findHostNames, computed once.
 	hostNames func() map[string]string
 	// refusals is empty without WithInventory.
@@ -72,6 +76,13 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	p.healing = sync.OnceValue(func() map[string]placement.Healing { return placement.HealingSpace(c.Placement) })
 	p.oneCopy = sync.OnceValue(p.findOneCopy)
 	p.degraded = sync.OnceValue(p.findDegraded)
+	p.running = sync.OnceValue(func() copysetSet {
+		return p.copysetsWhere(func(c topology.Copyset) bool { return p.Condition(c) != Stopped })
+	})
+	p.measured = sync.OnceValue(func() copysetSet {
+		return p.copysetsWhere(func(c topology.Copyset) bool { return c.Usage != nil })
+	})
+	p.whyStopped = sync.OnceValue(p.findWhyStopped)
 	p.hostNames = sync.OnceValue(p.findHostNames)
 	p.work = sync.OnceValue(p.backlogs)
 	p.waits = sync.OnceValue(p.findWaits)

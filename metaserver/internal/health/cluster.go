@@ -45,6 +45,7 @@ type facts interface {
 	WhyStalled(id layout.CopysetID, c topology.Copyset, known bool) string
 	MayServeReads(topology.Copyset) bool
 	AwaitsCatchUp(topology.Copyset) bool
+	HasStoppedCopysets(*catalog.VolumeRecord) bool
 	StoppedCopysets(*catalog.VolumeRecord) string
 
 	// Copysets with two replicas.

@@ -30,10 +30,10 @@ func (p *problems) volumeProblems() {
 		case catalog.ConfirmDeleted:
 			p.raise(alarm.VolumeGone, alarm.With{"volume": v.Name})
 		}
-		if why := p.StoppedCopysets(v); why != "" {
+		if p.HasStoppedCopysets(v) {
 			waiting++
 			if waiting <= listMax {
-				p.raise(alarm.VolumeWaits, alarm.With{"volume": v.Name, "example": capital(why)})
+				p.raise(alarm.VolumeWaits, alarm.With{"volume": v.Name, "example": capital(p.StoppedCopysets(v))})
 			}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 // waitingVolumes returns the volumes whose commands are stalled although no copyset of theirs is known to have stopped.
 func (p *cluster) waitingVolumes() []*catalog.VolumeRecord {
-	return p.volumesWhere(func(v *catalog.VolumeRecord) bool { return p.Wait(v.ID).Stalled() && p.StoppedCopysets(v) == "" })
+	return p.volumesWhere(func(v *catalog.VolumeRecord) bool { return p.Wait(v.ID).Stalled() && !p.HasStoppedCopysets(v) })
 }
 
 // waitProblems raises the alarm about those volumes. Its example is the longest wait.

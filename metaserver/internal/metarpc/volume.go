@@ -38,7 +38,11 @@ func (a *adminServer) ListVolumes(ctx context.Context, r *metav1.ListVolumesRequ
 	}
 	t := termOf(ctx)
 	scope := cmp.Or(scopeOf(ctx), &catalog.Scope{})
-	excluded := func(v *catalog.VolumeRecord) bool { return !scope.Covers(v.Name) || !selector.Matches(v.Labels) }
+	ids := slices.Sorted(slices.Values(r.GetIds()))
+	excluded := func(v *catalog.VolumeRecord) bool {
+		_, listed := slices.BinarySearch(ids, uint64(v.ID))
+		return len(ids) > 0 && !listed || !scope.Covers(v.Name) || !selector.Matches(v.Labels)
+	}
 	out := &metav1.ListVolumesReply{After: r.GetAfter()}
 	if r.GetDeleted() {
 		p := a.s.view(ctx)
@@ -56,6 +60,12 @@ func (a *adminServer) ListVolumes(ctx context.Context, r *metav1.ListVolumesRequ
 		t.VolumeBackups.Describe(messages...)
 		t.VolumeBackups.DescribeGaps(messages...)
 		return messages
+	}
+	if r.GetBrief() {
+		usage := t.Topology.View().Usage
+		convert = each(func(v *catalog.VolumeRecord) *metav1.Volume {
+			return &metav1.Volume{Id: uint64(v.ID), Name: v.Name, Size: uint64(v.Size), Allocated: usage[v.CopyID()], Labels: v.Labels}
+		})
 	}
 	out.Volumes, out.Next, err = page(r, slices.DeleteFunc(t.Catalog.Volumes.List(scope), excluded), volumeKey, convert)
 	return out, err
