@@ -86,6 +86,35 @@ func find(t *testing.T, name string, want []byte) int64 {
 	}
 }
 
+// TestFsckOfUnalignedPayload: the padded last block of a payload is no finding, but damage to the bytes in it is.
+func TestFsckOfUnalignedPayload(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		b := newTestbedOf(t, 3, time.Hour)
+		leader := b.leader()
+		b.nodes[leader].s.mu.host.SideloadUnaligned(true)
+		end := bytes.Repeat([]byte("the end "), 512/8)
+		w := request(chunkv1.Op_OP_WRITE, 64, 1, append(make([]byte, 32*layout.BlockSize), end...))
+		w.Length = uint32(len(w.GetData()))
+		c := b.dial(leader)
+		if r := c.do(w)[2]; r.GetStatus() != chunkv1.Status_STATUS_OK {
+			t.Fatal(r)
+		}
+		c.close()
+		dir := b.nodes[leader].dir
+		for id := range b.nodes {
+			b.halt(id)
+		}
+		if r, err := Fsck(t.Context(), dir, true, nil); err != nil || r.Total != 0 || r.Sideloaded != 33 {
+			t.Fatalf("%+v, %v", r, err)
+		}
+		blocks := dir + "/store/blocks"
+		defer flipped(t, blocks, find(t, blocks, end))()
+		if r, err := Fsck(t.Context(), dir, true, nil); err != nil || r.Total != 1 {
+			t.Errorf("after the damage: %+v, %v", r, err)
+		}
+	})
+}
+
 // TestFsck checks the directory of a chunkserver that was stopped, whole and with damage of each kind.
 func TestFsck(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {

@@ -29,6 +29,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/clock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/stream"
@@ -204,6 +205,7 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Confirmed:     func() { p.host.ConfirmDir() },
 		PurgePossible: func(possible bool) { p.host.SetPurgePossible(possible) },
 		AwaitingPurge: func() []layout.ChunkserverID { return p.host.AwaitingPurge() },
+		Level:         func(l level.Level) { p.host.SideloadUnaligned(l >= level.UnalignedSideloads) },
 		Unpaced:       func(ids []uint64) { p.host.ExemptFromPace(ids) },
 		Addresses:     func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
 		Lost:          func(ids []layout.ChunkserverID) { p.net.Refuse(ids) },

@@ -3,7 +3,6 @@ package blockstore
 import (
 	"sync"
 
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -18,11 +17,22 @@ const (
 	preloadLeavesMax = 64
 )
 
-// preload asks for leaves [from, to) of a chunk.
+// preload asks for leaves [from, to) of a chunk, and for the partial blocks of a span, which may be empty.
 type preload struct {
-	content  *content.Content
+	copyset  *Copyset
 	chunk    layout.ChunkID
 	from, to uint32
+	span     extent.Span
+}
+
+func (r preload) run() {
+	c, sp := r.copyset, r.span
+	c.content.Preload(r.chunk, r.from, r.to)
+	for _, edge := range sp.PartialBlocks() {
+		if edge.N > 0 {
+			c.Prefetch(r.chunk, edge.First*layout.BlockSize, edge.N*layout.BlockSize)
+		}
+	}
 }
 
 // preloader reads leaves ahead of the writes that change them. The zero value has no goroutines.
@@ -36,10 +46,10 @@ func (p *preloader) start() {
 	for range preloaders {
 		p.workers.Go(func() {
 			for r := range p.queue {
-				if r.content == nil {
+				if r.copyset == nil {
 					return
 				}
-				r.content.Preload(r.chunk, r.from, r.to)
+				r.run()
 			}
 		})
 	}
@@ -59,17 +69,28 @@ func (p *preloader) stop() {
 // Preload announces that n bytes at off will soon be written or discarded, so that their extent maps are in memory by
 // then. It is only a hint: it accepts any range, changes nothing and does not block. If the store starts no goroutines
 // (Options.FlushWriters), it reads the maps itself. Any goroutine may call it.
-func (c *Copyset) Preload(ch layout.ChunkID, off, n uint32) {
+func (c *Copyset) Preload(ch layout.ChunkID, off, n uint32) { c.preload(ch, off, n, extent.Span{}) }
+
+// PreloadWrite is Preload, and also starts to read the blocks that the range covers only partly.
+func (c *Copyset) PreloadWrite(ch layout.ChunkID, off, n uint32) {
+	var sp extent.Span
+	if (off|n)%layout.BlockSize != 0 {
+		sp, _ = extent.NewSpan(off, int(n)) // empty for an invalid range
+	}
+	c.preload(ch, off, n, sp)
+}
+
+func (c *Copyset) preload(ch layout.ChunkID, off, n uint32, sp extent.Span) {
 	const leafBytes = extent.LeafBlocks * layout.BlockSize
-	from := off / leafBytes
-	to := min(uint32((uint64(off)+uint64(n)+leafBytes-1)/leafBytes), from+preloadLeavesMax)
+	r := preload{copyset: c, chunk: ch, from: off / leafBytes, span: sp}
+	r.to = min(uint32((uint64(off)+uint64(n)+leafBytes-1)/leafBytes), r.from+preloadLeavesMax)
 	switch queue := c.s.preloader.queue; {
-	case n == 0 || c.content.Cached(ch, from, to):
+	case n == 0 || sp.N == 0 && c.content.Cached(ch, r.from, r.to):
 	case queue == nil:
-		c.content.Preload(ch, from, to)
+		r.run()
 	default:
 		select {
-		case queue <- preload{c.content, ch, from, to}:
+		case queue <- r:
 		default:
 		}
 	}

@@ -81,3 +81,36 @@ func TestPrefetch(t *testing.T) {
 		t.Errorf("Prefetch announced %v, want %v", fs.hints, want)
 	}
 }
+
+// TestPreloadPartialBlocks: the disk is told of exactly those blocks that a write will have to read, and of adjacent ones together.
+func TestPreloadPartialBlocks(t *testing.T) {
+	d := newDisk(t)
+	d.opts.FlushWriters = 1 // no goroutines
+	fs := &hintFS{FS: d.fs}
+	s, err := d.tryOpen(fs)
+	check(t, err)
+	t.Cleanup(func() { _ = s.Close() })
+	c := create(t, s, 1)
+	mustWrite(t, c, chunk0, 0, pattern(1, 128<<10))
+	mustCommit(t, s, c.Freeze(nil))
+	c.Prefetch(chunk0, 0, layout.BlockSize)
+	first := fs.hints[0].Start
+	for _, x := range []struct {
+		off, n uint32
+		want   []extent.Run
+	}{
+		{4096, 8192, nil},
+		{4096, 512, []extent.Run{{Start: first + 1, N: 1}}},
+		{4608, 4096, []extent.Run{{Start: first + 1, N: 2}}},
+		{4608, 7680, []extent.Run{{Start: first + 1, N: 1}}},
+		{4096, 4608, []extent.Run{{Start: first + 2, N: 1}}},
+		{512, 64 << 10, []extent.Run{{Start: first, N: 1}, {Start: first + 16, N: 1}}},
+		{1, 4096, nil},
+	} {
+		fs.hints = nil
+		c.PreloadWrite(chunk0, x.off, x.n)
+		if !slices.Equal(fs.hints, x.want) {
+			t.Errorf("%d bytes at %d: prefetched %v, want %v", x.n, x.off, fs.hints, x.want)
+		}
+	}
+}

@@ -1,6 +1,8 @@
 package blockstore
 
 import (
+	"sync"
+
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -60,6 +62,26 @@ func (c *Copyset) ReadCached(ch layout.ChunkID, off uint32, dst []byte, crcs []u
 		return crcs, false
 	}
 	return appendCRCs(crcs, ents), true
+}
+
+// edgeBuffers holds the buffers of CheckPartialBlocks.
+var edgeBuffers = sync.Pool{New: func() any { return new([2 * layout.BlockSize]byte) }}
+
+// CheckPartialBlocks reads the blocks that a range covers only partly, and returns the error that Read has for them.
+func (c *Copyset) CheckPartialBlocks(ch layout.ChunkID, off, length uint32) error {
+	sp, err := extent.NewSpan(off, int(length))
+	if err != nil {
+		return err
+	}
+	buf := edgeBuffers.Get().(*[2 * layout.BlockSize]byte)
+	defer edgeBuffers.Put(buf)
+	var crcs [2]uint32
+	for _, edge := range sp.PartialBlocks() {
+		if edge.N > 0 && err == nil {
+			_, err = c.Read(ch, edge.First*layout.BlockSize, buf[:edge.N*layout.BlockSize], crcs[:0])
+		}
+	}
+	return err
 }
 
 // Prefetch starts reading the first 32 KiB of a range into the page cache, so that one goroutine can have several reads

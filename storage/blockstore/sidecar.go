@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -15,9 +16,9 @@ type (
 	Blocks = extent.Run
 )
 
-// StoreBlocks writes data, which must be whole blocks, to newly allocated blocks that belong to a raft log entry until
-// ReleaseBlocks. SyncBlocks makes them durable. After an error (ErrNoSpace, *IOError, *PoisonedError, ErrRange) nothing
-// has changed. data is borrowed.
+// StoreBlocks writes data, which must be whole sectors, to newly allocated blocks that belong to a raft log entry until
+// ReleaseBlocks. Zeroes fill the last one. SyncBlocks makes them durable. After an error (ErrNoSpace, *IOError,
+// *PoisonedError, ErrRange) nothing has changed. data is borrowed.
 func (s *Store) StoreBlocks(data []byte) ([]Blocks, error) {
 	all, err := s.StoreSeveral([][]byte{data})
 	if err != nil {
@@ -41,10 +42,11 @@ func (s *Store) StoreSeveral(entries [][]byte) (all [][]Blocks, err error) {
 		}
 	}()
 	for _, data := range entries {
-		if len(data) == 0 || len(data)%layout.BlockSize != 0 || int64(len(data)) > extent.ChunkMax {
-			return all, fmt.Errorf("%w: %d bytes", ErrRange, len(data))
+		sp, err := extent.NewSpan(0, len(data))
+		if err != nil {
+			return all, err
 		}
-		runs, err := s.allocate(uint32(len(data)/layout.BlockSize), nil)
+		runs, err := s.allocate(sp.N, nil)
 		if err != nil {
 			return all, err
 		}
@@ -59,6 +61,9 @@ func (s *Store) StoreSeveral(entries [][]byte) (all [][]Blocks, err error) {
 	return all, nil
 }
 
+// blocksFor returns the number of blocks that n bytes take.
+func blocksFor(n int) int { return (n + layout.BlockSize - 1) / layout.BlockSize }
+
 // SyncBlocks makes the blocks that StoreBlocks wrote durable. A failure poisons the store.
 func (s *Store) SyncBlocks() error {
 	if err := s.ready(); err != nil {
@@ -72,8 +77,14 @@ func (s *Store) SyncBlocks() error {
 
 // LoadBlocks reads the blocks of a raft log entry. It does not verify them, because the log has the checksum.
 func (s *Store) LoadBlocks(runs []Blocks, data []byte) error {
-	if extent.CountBlocks(runs)*layout.BlockSize > uint64(len(data)) {
+	if extent.CountBlocks(runs) > uint64(blocksFor(len(data))) {
 		return fmt.Errorf("%w: %d bytes", ErrRange, len(data))
+	}
+	if len(data)%layout.BlockSize != 0 {
+		padded := make([]byte, blocksFor(len(data))*layout.BlockSize)
+		err := s.LoadBlocks(runs, padded)
+		copy(data, padded)
+		return err
 	}
 	if err := s.file.ReadRuns(runs, data); err != nil {
 		return &IOError{Op: "read", Err: err}
@@ -95,34 +106,84 @@ func (s *Store) HoldBlocks(runs []Blocks) error {
 // reference, and that no checkpoint, reader or image holds, become free.
 func (s *Store) ReleaseBlocks(runs []Blocks) { s.file.Unlog(runs) }
 
-// Adopt is like Write for whole blocks whose data is already in the file: StoreBlocks wrote it to runs, in order, and
-// the log entry still exists. Nothing is copied. If the log is not the blocks' only owner, Adopt falls back to Write.
-// Owner only.
+// Adopt is like Write for data that is already in the file, from its first whole block on: StoreBlocks wrote that to runs,
+// in order, and the log entry still exists. Only partial blocks are copied. If the log is not the only owner of the
+// others, Adopt falls back to Write. Owner only.
 func (c *Copyset) Adopt(ch layout.ChunkID, off uint32, data []byte, crcs []uint32, runs []Blocks) error {
 	sp, err := extent.NewSpan(off, len(data))
 	if err != nil {
 		return err
 	}
-	if _, whole := sp.WholeBlocks(); whole != sp.N || extent.CountBlocks(runs) != uint64(sp.N) || crcs != nil && len(crcs) != int(sp.N) {
+	first, whole := sp.WholeBlocks()
+	if whole == 0 || extent.CountBlocks(runs) != uint64(sp.N-first) || crcs != nil && len(crcs) != int(whole) {
 		return fmt.Errorf("%w: %d bytes at %d in %d blocks with %d checksums", ErrRange, len(data), off, extent.CountBlocks(runs), len(crcs))
 	}
 	if err := c.s.ready(); err != nil {
 		return err
 	}
+	if first+whole < sp.N { // the last block has only the new bytes, and stays the log's
+		runs = withoutLastBlock(runs)
+	}
 	if !c.s.file.Adopt(runs) {
 		return c.Write(ch, off, data, crcs)
 	}
-	ents := make([]extent.Entry, 0, sp.N)
-	var none extent.Edges
-	for _, r := range runs {
-		for k := range r.N {
-			i := uint32(len(ents))
-			ents = append(ents, extent.Entry{Addr: r.Start + extent.Addr(k), CRC: sp.CRC(i, data, crcs, &none)})
-		}
-	}
-	if err := c.content.Remap(ch, sp.First, sp.N, ents, false); err != nil {
+	err = c.remapAdopted(ch, sp, data, crcs, runs)
+	if err != nil {
 		c.s.file.Disown(runs)
+	}
+	return err
+}
+
+func withoutLastBlock(runs []Blocks) []Blocks {
+	runs = slices.Clone(runs)
+	runs[len(runs)-1].N--
+	return slices.DeleteFunc(runs, func(r Blocks) bool { return r.N == 0 })
+}
+
+// remapAdopted gives a span the adopted blocks and new partial ones, in one step.
+func (c *Copyset) remapAdopted(ch layout.ChunkID, sp extent.Span, data []byte, crcs []uint32, adopted []Blocks) error {
+	var e extent.Edges
+	defer c.s.putEdges(&e)
+	if err := c.merge(ch, sp, data, &e); err != nil {
 		return err
 	}
-	return nil
+	deferred := (e.Head != nil || e.Tail != nil) && c.s.opts.DeferBelow > layout.BlockSize && c.s.canDefer()
+	head, err := c.storeEdge(e.Head, deferred)
+	if err != nil {
+		return err
+	}
+	tail, err := c.storeEdge(e.Tail, deferred)
+	if err == nil {
+		ents := make([]extent.Entry, 0, sp.N)
+		for _, r := range slices.Concat(head, adopted, tail) {
+			for k := range r.N {
+				ents = append(ents, extent.Entry{Addr: r.Start + extent.Addr(k), CRC: sp.CRC(uint32(len(ents)), data, crcs, &e)})
+			}
+		}
+		err = c.content.Remap(ch, sp.First, sp.N, ents, deferred)
+	}
+	if err != nil {
+		c.s.file.Unallocate(slices.Concat(head, tail))
+	}
+	return err
+}
+
+// storeEdge allocates a block for the data, unless that is nil, and writes or defers it.
+func (c *Copyset) storeEdge(data *[layout.BlockSize]byte, deferred bool) ([]Blocks, error) {
+	if data == nil {
+		return nil, nil
+	}
+	runs, err := c.s.allocate(1, nil)
+	if err != nil {
+		return nil, err
+	}
+	if deferred {
+		c.s.file.Defer(runs[0].Start, data[:], c.content.Seq())
+		return runs, nil
+	}
+	if err := c.s.file.Write(runs[0].Start, data[:]); err != nil {
+		c.s.file.Unallocate(runs)
+		return nil, err
+	}
+	return runs, nil
 }

@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"bytes"
 	"errors"
 	"testing"
 
@@ -65,6 +66,69 @@ func TestAdoptWritesOnce(t *testing.T) {
 	}
 }
 
+// TestAdoptPartialBlocks: only the partial blocks are written again, whether they are deferred or not. The log's padded block is
+// free once the log lets go.
+func TestAdoptPartialBlocks(t *testing.T) {
+	const size = 160 << 10
+	for _, deferBelow := range []int{0, 64 << 10} {
+		for _, x := range []struct{ off, n, edges int }{{4608, 128 << 10, 2}, {4096, 128<<10 + 512, 1}, {7680, 128<<10 + 512, 1}} {
+			d := newDisk(t)
+			d.opts.DeferBelow = deferBelow
+			s, writes, _ := written(t, d)
+			c := create(t, s, 1)
+			want, data := pattern(1, size), pattern(2, x.n)
+			mustWrite(t, c, chunk0, 0, want)
+			mustCommit(t, s, c.Freeze(nil))
+			copy(want[x.off:], data)
+
+			head := -x.off & (layout.BlockSize - 1)
+			runs := mustStore(t, s, data[head:])
+			loaded := make([]byte, x.n-head)
+			if err := s.LoadBlocks(runs, loaded); err != nil || !bytes.Equal(loaded, data[head:]) {
+				t.Fatalf("%+v: the payload does not read back: %v", x, err)
+			}
+			before := writes.Load()
+			check(t, c.Adopt(chunk0, uint32(x.off), data, layout.AppendCRCs(nil, data, head), runs))
+			mustRead(t, c, chunk0, 0, want)
+			mustCommit(t, s, c.Freeze(nil))
+			if n := int(writes.Load() - before); n == 0 || n > x.edges {
+				t.Errorf("%+v: %d more writes", x, n)
+			}
+			s.ReleaseBlocks(runs)
+			if u := s.Usage(); u.PendingFree != 0 || u.Used != size+layout.BlockSize {
+				t.Errorf("%+v: usage %+v", x, u)
+			}
+			_, s = d.restart(t, false)
+			mustRead(t, mustCopyset(t, s, 1), chunk0, 0, want)
+		}
+	}
+}
+
+// TestAdoptBesideDamage: if a partial block cannot be merged, nothing changes, and the blocks can be adopted after the repair.
+func TestAdoptBesideDamage(t *testing.T) {
+	s, _, _ := written(t, newDisk(t))
+	c := create(t, s, 1)
+	want, data := pattern(1, 132<<10), pattern(2, 128<<10)
+	old := mustStore(t, s, want)
+	check(t, c.Adopt(chunk0, 0, want, nil, old))
+	last := old[len(old)-1]
+	check(t, s.file.Write(last.Start+Addr(last.N-1), pattern(3, layout.BlockSize)))
+
+	runs := mustStore(t, s, data[3584:])
+	before := s.Usage()
+	if e, ok := errors.AsType[*ChecksumError](c.Adopt(chunk0, 512, data, nil, runs)); !ok || e.Block != 32 {
+		t.Fatalf("the damage gives %v", e)
+	}
+	if u := s.Usage(); u.Used != before.Used || u.PendingFree != before.PendingFree {
+		t.Errorf("usage %+v, was %+v", u, before)
+	}
+	mustRead(t, c, chunk0, 0, want[:128<<10])
+	check(t, c.Repair(chunk0, 128<<10, want[128<<10:]))
+	check(t, c.Adopt(chunk0, 512, data, nil, runs))
+	copy(want[512:], data)
+	mustRead(t, c, chunk0, 0, want)
+}
+
 // TestAdoptOfOthers: blocks that are not the log's alone are not adopted; the data is written instead.
 func TestAdoptOfOthers(t *testing.T) {
 	s, writes, _ := written(t, newDisk(t))
@@ -82,7 +146,7 @@ func TestAdoptOfOthers(t *testing.T) {
 		mustRead(t, c, chunk0, uint32(i)<<20, want)
 	}
 	for _, bad := range []error{
-		c.Adopt(chunk0, 512, want, nil, runs), c.Adopt(chunk0, 0, want[:4096], nil, runs),
+		c.Adopt(chunk0, 512, want[:4096], nil, runs), c.Adopt(chunk0, 0, want[:4096], nil, runs),
 		c.Adopt(chunk0, 0, want, []uint32{1}, runs),
 	} {
 		if !errors.Is(bad, ErrRange) {

@@ -6,6 +6,7 @@
 //   - in the metadata: which hosts may still have a volume, which volumes were shared on request, which drives are erased
 //     after their removal, whether the encryption of volume data was declined, and which volumes are reserved
 //   - on data disks: the revoked credentials, and the list of reserved volumes
+//   - in raft logs: sideloaded payloads of writes that begin or end within a block
 //   - in the metadata and in copysets: fills, and the identities of LUNs from another SAN
 //   - in the metadata: the former tokens of a user, and the ids of tokens that have lost rights
 //   - in the metadata: the weekday of a schedule, and its time zone if the interval is not whole days
@@ -46,6 +47,8 @@ const (
 	TokenChanges Level = 9
 	// Calendars is the level from which every metaserver knows weekdays in schedules, and time zones for any interval.
 	Calendars Level = 9
+	// UnalignedSideloads is the level from which every chunkserver reads log entries whose sideloaded payload has partial blocks.
+	UnalignedSideloads Level = 9
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Safeguards
 )

@@ -255,7 +255,7 @@ func (d *replicaData) Write(ch layout.ChunkID, off uint32, data []byte, crcs []u
 		return err
 	}
 	if d.blocks != nil && len(data) >= sideload.Min {
-		return d.cs.Adopt(ch, off, data, crcs, d.blocks)
+		return lostOr(d.noteDamage(d.cs.Adopt(ch, off, data, crcs, d.blocks), false))
 	}
 	return lostOr(d.noteDamage(d.cs.Write(ch, off, data, crcs), false))
 }
@@ -338,19 +338,5 @@ func Probe(cs *blockstore.Copyset, ch layout.ChunkID, off, length uint32, all bo
 		}
 		return err
 	}
-	var buf [layout.BlockSize]byte
-	end := off + length
-	first, last := off/layout.BlockSize, (end-1)/layout.BlockSize
-	cut := end%layout.BlockSize != 0
-	if off%layout.BlockSize != 0 || first == last && cut {
-		if _, err := cs.Read(ch, first*layout.BlockSize, buf[:], nil); err != nil {
-			return err
-		}
-	}
-	if last != first && cut {
-		if _, err := cs.Read(ch, last*layout.BlockSize, buf[:], nil); err != nil {
-			return err
-		}
-	}
-	return nil
+	return cs.CheckPartialBlocks(ch, off, length)
 }

@@ -43,10 +43,10 @@ func (se *session) begin(r *chunkwire.Request) {
 	}
 	m := mutations.Get().(*mutation)
 	*m = mutation{se: se, id: r.ID, weight: w}
+	if len(se.batch.List) == 1 { // the proposal overwrites the bytes before its payload
+		c.Buffer = se.buffer
+	}
 	if !partial(c) {
-		if len(se.batch.List) == 1 { // the proposal overwrites the bytes before its payload
-			c.Buffer = se.buffer
-		}
 		proposed := g.ProposeCached(c, m)
 		if proposed {
 			return
@@ -116,7 +116,9 @@ func (p *probe) run(ctx context.Context) {
 			return
 		}
 	}
+	buffer := p.c.Buffer
 	p.g.Propose(p.c, p.m)
+	buffer.Release()
 }
 
 // errDamaged means that data was corrupted in transit: it does not match its checksums.
@@ -222,11 +224,14 @@ func command(c *copyset.Command, r *chunkwire.Request) error {
 	return c.Validate()
 }
 
-// clone returns a copy of the command that does not alias the receive buffer.
+// clone returns a copy of the command that outlives its batch. If it has a buffer, it has a reference to that.
 func clone(borrowed *copyset.Command) *copyset.Command {
 	c := *borrowed
-	c.Buffer = nil
-	c.Payload = bytes.Clone(c.Payload)
+	if c.Buffer != nil {
+		c.Buffer.Retain()
+	} else {
+		c.Payload = bytes.Clone(c.Payload)
+	}
 	c.CRCs = slices.Clone(c.CRCs)
 	return &c
 }

@@ -54,7 +54,7 @@ func (c *checker) hold() {
 			}
 		}
 		c.report.Sideloaded += blocks
-		if blocks*layout.BlockSize != int64(e.Bytes) {
+		if blocks*layout.BlockSize != int64(paddedSize(e)) {
 			c.found(Finding{Part: PartLog, Copyset: id, Entry: e.Index, Text: fmt.Sprintf("%d blocks for a payload of %d bytes", blocks, e.Bytes)})
 		}
 	})
@@ -154,15 +154,21 @@ func (c *checker) data(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return
 		}
-		if cap(buf) < e.Bytes {
-			buf = make([]byte, e.Bytes)
+		size := paddedSize(e)
+		if cap(buf) < size {
+			buf = make([]byte, size)
 		}
-		if err := c.payload(e, buf[:e.Bytes]); err != nil {
+		if err := c.payload(e, buf[:size]); err != nil {
 			c.found(Finding{Part: PartData, Copyset: id, Entry: e.Index, Text: err.Error()})
 		}
-		progress(e.Bytes / layout.BlockSize)
+		progress(size / layout.BlockSize)
 	})
 	return ctx.Err()
+}
+
+// paddedSize returns the bytes in the blocks that the payload of an entry takes.
+func paddedSize(e *raftlog.InspectedSide) int {
+	return (e.Bytes + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
 }
 
 // payload reads and verifies the payload of an entry into p.
@@ -178,7 +184,7 @@ func (c *checker) payload(e *raftlog.InspectedSide, p []byte) error {
 		}
 		rest = rest[n:]
 	}
-	if len(rest) == 0 && layout.CRC(p) != e.CRC {
+	if len(rest) == 0 && layout.CRC(p[:e.Bytes]) != e.CRC {
 		return fmt.Errorf("its payload at address %d, %d bytes, does not match its checksum", e.Extents[0].Start, e.Bytes)
 	}
 	return nil

@@ -78,6 +78,8 @@ type Config struct {
 	Reserved *reservedspace.Ledger
 	// Unpaced receives the chunkservers for whose catch-up the hosts are not slowed. It may be nil.
 	Unpaced func(ids []uint64)
+	// Level receives the cluster's feature level. It may be nil.
+	Level func(level.Level)
 	// Confirmed is called when a metaserver confirms a directory that was unconfirmed when the heartbeats began. It may
 	// be nil.
 	Confirmed func()
@@ -362,6 +364,9 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 	}
 	if b.cfg.Unpaced != nil {
 		b.cfg.Unpaced(r.GetUnpaced())
+	}
+	if b.cfg.Level != nil {
+		b.cfg.Level(level.Level(r.GetLevel()))
 	}
 	if b.cfg.Slow != nil {
 		b.cfg.Slow(r.GetDiskSlow())

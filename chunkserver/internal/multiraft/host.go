@@ -32,6 +32,7 @@ type Host struct {
 	nodes       *raftnode.Workers
 	appliers    []*apply.Applier
 	writer      *groupcommit.Writer
+	sidecar     *sideload.Sidecar
 	checkpoints *checkpoint.Checkpointer[*Group]
 	repairs     *apply.Repairer
 	images      *raftsnap.Sender
@@ -84,8 +85,8 @@ func New(cfg Config) (*Host, error) {
 	if h.peers, err = peerlist.Open(cfg.FS, cfg.Dir); err != nil {
 		return nil, err
 	}
-	side := sideload.New(cfg.Store)
-	if err := cfg.Log.Attach(side, side.Hold); err != nil {
+	h.sidecar = sideload.New(cfg.Store)
+	if err := cfg.Log.Attach(h.sidecar, h.sidecar.Hold); err != nil {
 		return nil, err
 	}
 	if err := h.recover(); err != nil {
@@ -237,6 +238,9 @@ func (h *Host) Run(ctx context.Context) error {
 	}
 	return nil
 }
+
+// SideloadUnaligned says whether large writes with partial blocks may be sideloaded. At first they are not.
+func (h *Host) SideloadUnaligned(allowed bool) { h.sidecar.TakeUnaligned(allowed) }
 
 // ExemptFromPace names the chunkservers for whose catch-up the hosts are not slowed.
 func (h *Host) ExemptFromPace(ids []uint64) { h.nodes.ExemptFromPace(ids) }

@@ -22,7 +22,7 @@ type replica struct{ *Group }
 // Append hands an update to the log writer.
 func (g replica) Append(u raftlog.Update, done groupcommit.Completion) {
 	if n := len(u.Entries); n > 0 {
-		g.content.Preload(u.Entries)
+		g.content.Preload(u.Entries, g.Leading())
 		bytes := raftnode.Payload(u.Entries)
 		g.logBytes.Add(bytes)
 		g.tail.Add(u.Entries[n-1].GetIndex(), bytes)

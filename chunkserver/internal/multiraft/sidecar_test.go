@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"bytes"
 	"errors"
 	"math/rand/v2"
 	"testing"
@@ -83,6 +84,74 @@ func TestSideload(t *testing.T) {
 		c.equal(1, 2, 3)
 		c.mustRead(0, 10)
 		c.mustRead(5*largeBlocks/2, 15)
+	})
+}
+
+// TestSideloadUnaligned: once that is allowed, the log gets no more than a block of a large write with partial blocks. The rest of
+// those blocks stays, also on a follower that reads the payloads from the leader's store, and after a power cut.
+func TestSideloadUnaligned(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		rng := rand.New(rand.NewPCG(5, 6))
+		c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		c.uncached = true
+		for id := range c.servers {
+			c.restart(id)
+		}
+		c.found(1, 2, 3)
+		lead := c.leader()
+		want := make([]byte, 3*largeBlocks*layout.BlockSize)
+		write := func(offset, length int) {
+			cmd := c.command(0, 0)
+			cmd.Offset, cmd.Length = uint32(offset), uint32(length)
+			cmd.Payload = make([]byte, length)
+			for i := range cmd.Payload {
+				cmd.Payload[i] = byte(rng.Uint32())
+			}
+			cmd.CRCs = layout.AppendCRCs(nil, cmd.Payload, -offset&(layout.BlockSize-1))
+			if out := c.retry(cmd); out.Code != copyset.OK {
+				t.Fatal(out)
+			}
+			copy(want[offset:], cmd.Payload)
+		}
+		write(512, len(want)-2048)
+		if n := c.extents(lead); n != 0 {
+			t.Fatalf("%d entries are sideloaded too early", n)
+		}
+
+		for _, s := range c.servers {
+			s.host.SideloadUnaligned(true)
+		}
+		before := c.servers[lead].log.Usage().LiveBytes
+		c.net.isolate(lead%3+1, true)
+		const length = largeBlocks * layout.BlockSize
+		write(63*512, length)
+		write(63*512+length, length)
+		write(8192, length+512)
+		write(len(want)-length-3584, length+3584)
+		c.net.isolate(lead%3+1, false)
+		c.equal(1, 2, 3)
+		if n, logged := c.extents(lead), c.servers[lead].log.Usage().LiveBytes-before; n != 4 || logged > 4*layout.BlockSize {
+			t.Errorf("%d entries are sideloaded, and the log has got %d bytes", n, logged)
+		}
+
+		for range 2 {
+			for id := range c.servers {
+				got := make([]byte, len(want))
+				_, err := c.group(id).content.Store().Read(layout.ChunkID{Volume: 3, Index: 1}, 0, got, nil)
+				if err != nil || !bytes.Equal(got, want) {
+					t.Fatalf("chunkserver %d has other data: %v", id, err)
+				}
+			}
+			for id := range c.servers {
+				c.crash(id, rng)
+			}
+			for id := range c.servers {
+				c.start(id)
+			}
+			c.retry(c.command(200, 1))
+			c.equal(1, 2, 3)
+		}
 	})
 }
 

@@ -3,7 +3,9 @@
 package sideload
 
 import (
+	"hash/crc32"
 	"sync"
+	"sync/atomic"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -18,10 +20,12 @@ import (
 // the next checkpoint (blockstore.Options.DeferBelow).
 const Min = 64 << 10
 
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
 // short pools the buffers returned to Free, as *[]byte.
 var short sync.Pool
 
-// Encode encodes a command. A large write is encoded in a buffer, with its payload aligned for direct I/O, and the
+// Encode encodes a command. A large write is encoded in a buffer, with its whole blocks aligned for direct I/O, and the
 // caller gets a reference. If the payload is in c.Buffer, it stays there. Other commands have no buffer.
 func Encode(c *copyset.Command) ([]byte, *payload.Buffer) {
 	n := c.Size()
@@ -37,9 +41,12 @@ func Encode(c *copyset.Command) ([]byte, *payload.Buffer) {
 		c.AppendHead(data[:0])
 		return data, b.Retain()
 	}
-	b, data := payload.New(n, n-len(c.Payload))
+	b, data := payload.New(n, n-len(c.Payload)+headOf(c))
 	return c.AppendTo(data[:0]), b
 }
+
+// headOf returns the bytes of a write before its first whole block.
+func headOf(c *copyset.Command) int { return int(-c.Offset % layout.BlockSize) }
 
 // Free releases an encoding without a buffer for reuse, after raft has copied it.
 func Free(data []byte) { short.Put(&data) }
@@ -47,15 +54,19 @@ func Free(data []byte) { short.Put(&data) }
 // Sidecar keeps the payloads of large writes in the store. Calls of Tail must not overlap; the other methods are
 // safe for concurrent use.
 type Sidecar struct {
-	store *blockstore.Store
-	crcs  []uint32
+	store     *blockstore.Store
+	crcs      []uint32
+	unaligned atomic.Bool
 }
 
 // New returns the sidecar of a store.
 func New(store *blockstore.Store) *Sidecar { return &Sidecar{store: store} }
 
-// Tail returns the payload length of a large, block-aligned write, and the payload's CRC32C, combined from the block
-// checksums.
+// TakeUnaligned says whether Tail accepts writes with partial blocks, whose entries the previous release cannot read.
+func (s *Sidecar) TakeUnaligned(allowed bool) { s.unaligned.Store(allowed) }
+
+// Tail returns the length of a large write's payload from its first whole block on, and the CRC32C of these bytes,
+// combined from the block checksums. A partial first block stays in the log.
 func (s *Sidecar) Tail(e *raftpb.Entry) (n int, crc uint32) {
 	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) < Min {
 		return 0, 0
@@ -65,16 +76,18 @@ func (s *Sidecar) Tail(e *raftpb.Entry) (n int, crc uint32) {
 	if cap(c.CRCs) > cap(s.crcs) {
 		s.crcs = c.CRCs
 	}
-	if err != nil || !c.Op.CarriesBlocks() || len(c.Payload) < Min || (c.Offset|c.Length)%layout.BlockSize != 0 {
+	aligned := (c.Offset|c.Length)%layout.BlockSize == 0
+	if err != nil || !c.Op.CarriesBlocks() || len(c.Payload) < Min || !aligned && !s.unaligned.Load() {
 		return 0, 0
 	}
+	tail := c.Payload[headOf(&c):]
 	if len(c.CRCs) == 0 { // they are computed when it is applied
-		return int(c.Length), layout.CRC(c.Payload)
+		return len(tail), layout.CRC(tail)
 	}
-	return int(c.Length), layout.JoinCRCs(c.CRCs)
+	return len(tail), crc32.Update(layout.JoinCRCs(c.CRCs), castagnoli, tail[len(c.CRCs)*layout.BlockSize:])
 }
 
-// Summed reports whether a large write carries block checksums. If so, it may be applied even with a damaged payload:
+// Summed reports whether block checksums cover all of a large write. If so, it may be applied even with a damaged payload:
 // reading the blocks detects the damage, and another peer has a good copy.
 func Summed(data []byte) bool {
 	var c copyset.Command

@@ -64,6 +64,24 @@ func TestTail(t *testing.T) {
 	}
 }
 
+// TestUnalignedTail: the tail begins with the first whole block, which lies as direct I/O wants it.
+func TestUnalignedTail(t *testing.T) {
+	s := New(nil)
+	s.TakeUnaligned(true)
+	for _, x := range []struct{ off, n, head int }{{512, Min, 3584}, {0, Min + 512, 0}, {3584, Min + 512, 512}} {
+		c := write(uint32(x.off), x.n, false)
+		c.CRCs = layout.AppendCRCs(nil, c.Payload, x.head)
+		data, _ := Encode(c)
+		n, crc := s.Tail(&raftpb.Entry{Data: data})
+		if n != x.n-x.head || crc != layout.CRC(c.Payload[x.head:]) || Summed(data) {
+			t.Fatalf("%+v: a tail of %d bytes with checksum %#x, summed %v", x, n, crc, Summed(data))
+		}
+		if !vfs.IsAligned(data[len(data)-n:][:layout.BlockSize], 0) {
+			t.Errorf("%+v: direct I/O copies the tail", x)
+		}
+	}
+}
+
 // TestEncodeInPlace: a payload in a buffer stays where it is, once. A payload elsewhere is copied.
 func TestEncodeInPlace(t *testing.T) {
 	c := write(0, 1<<20, true)

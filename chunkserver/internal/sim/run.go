@@ -47,6 +47,8 @@ type Options struct {
 	// Aging makes defragmentation return and rewrite blocks, with Full on disks that are 95 % full. It implies CatchUps. A bug in
 	// defragmentation implies it.
 	Aging, Full bool
+	// Unaligned is as in cluster.Plan.
+	Unaligned bool
 	// Flood adds a host that writes faster than a follower receives. With Steady, there are no other faults.
 	Flood bool
 	// Twins has a disk damage blocks that all have the same checksum. Half of the other runs without a bug have such blocks too.
@@ -145,6 +147,7 @@ func (o *Options) choose() *cluster.Plan {
 	if o.Pair || o.Script != 0 || o.Bug.ofPairs() {
 		o.choosePair(p)
 	}
+	p.Unaligned = o.Unaligned
 	if o.Flood {
 		p.WithFlood()
 	}

@@ -93,6 +93,13 @@ func TestSimLinks(t *testing.T) {
 	simulate(t, Options{Links: true}, seedsLong)
 }
 
+// TestSimUnaligned sideloads writes with partial blocks, beside these faults, and also in snapshots and clones.
+func TestSimUnaligned(t *testing.T) {
+	testenv.Slow(t)
+	simulate(t, Options{Unaligned: true}, seedsCuts)
+	simulate(t, Options{Unaligned: true, Cuts: true, Clones: true}, seedsClones)
+}
+
 // TestSimTwins repairs blocks whose versions all have the same checksum, beside these faults.
 func TestSimTwins(t *testing.T) {
 	testenv.Slow(t)

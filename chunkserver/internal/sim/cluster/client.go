@@ -58,7 +58,7 @@ func newClient(cl *Cluster, id int) *Client {
 func (cl *Cluster) SpareClient() *Client { return newClient(cl, ringFirst+ringClients+1) }
 
 // Draw returns a random operation.
-func (c *Client) Draw() *Operation { return drawOperation(c.rng) }
+func (c *Client) Draw() *Operation { return drawOperation(c.rng, c.cl.Plan.Unaligned) }
 
 func (c *Client) fence() layout.Fence { return layout.Fence{Epoch: c.epoch} }
 
@@ -68,7 +68,7 @@ func (c *Client) run(n int) {
 	for range n {
 		c.cl.Sleep(1 + time.Duration(c.rng.Int64N(int64(c.cl.Plan.ThinkMax))))
 		c.cl.Park(func() bool { return c.cl.Now >= c.cl.Lull }, c.cl.Lull)
-		c.One(c.sets()[c.rng.IntN(len(c.sets()))], drawOperation(c.rng))
+		c.One(c.sets()[c.rng.IntN(len(c.sets()))], c.Draw())
 	}
 	c.Done = true
 }

@@ -208,6 +208,7 @@ func (p *Process) run() (err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	p.stop = cancel
 	p.Host = host
+	host.SideloadUnaligned(n.Cluster.Plan.Unaligned && n.ID%3 != 0)
 	n.Cluster.Say("chunkserver %d serves", n.ID)
 	n.Cluster.Spawn(p, taskOrders, p.obey)
 	if n.Cluster.Pair != nil {

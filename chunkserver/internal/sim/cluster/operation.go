@@ -101,8 +101,8 @@ func (o *Operation) String() string {
 	return s
 }
 
-// drawOperation returns a random operation.
-func drawOperation(rng *rand.Rand) *Operation {
+// drawOperation returns a random operation. With unaligned, large writes may have partial blocks.
+func drawOperation(rng *rand.Rand, unaligned bool) *Operation {
 	o := &Operation{}
 	blocks := func(most int) {
 		o.N = (1 + rng.IntN(most)) * BlockSectors
@@ -119,6 +119,10 @@ func drawOperation(rng *rand.Rand) *Operation {
 	case k < 44:
 		o.Kind = copyset.OpWrite
 		sectors(12)
+	case k < 52 && unaligned:
+		o.Kind = copyset.OpWrite
+		o.N = 16*BlockSectors + rng.IntN(BlockSectors)
+		o.First = rng.IntN(Area - o.N + 1)
 	case k < 54: // large enough for a sidecar
 		o.Kind = copyset.OpWrite
 		o.N = 16 * BlockSectors

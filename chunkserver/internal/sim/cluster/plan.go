@@ -40,6 +40,8 @@ type Plan struct {
 	Nodes, Copysets, Clients int
 	// Operations is the number of operations of each client.
 	Operations int
+	// Unaligned gives most large writes partial blocks, and lets most chunkservers sideload them.
+	Unaligned bool
 	// ThinkMax is the longest pause between two operations of a client.
 	ThinkMax time.Duration
 	// Replicas is the number of a copyset's founding peers.

@@ -20,7 +20,8 @@ func (b *raw) Write(at extent.Addr, p []byte) error {
 	return w.finish()
 }
 
-// WriteRuns writes data to the blocks of runs, in their order, with all runs in flight together. data is borrowed.
+// WriteRuns writes data to the blocks of runs, in their order, with all runs in flight together. Zeroes fill the last
+// block. data is borrowed.
 func (b *raw) WriteRuns(runs []extent.Run, data []byte) error {
 	w := b.newWrites()
 	w.addRuns(runs, data)
@@ -83,8 +84,16 @@ func (b *raw) newWrites() *writes {
 
 func (w *writes) addRuns(runs []extent.Run, data []byte) {
 	for _, r := range runs {
-		n := int(r.N) * layout.BlockSize
-		w.add(r.Start, data[:n])
+		n := min(int(r.N)*layout.BlockSize, len(data))
+		whole := n / layout.BlockSize
+		if whole > 0 {
+			w.add(r.Start, data[:whole*layout.BlockSize])
+		}
+		if n%layout.BlockSize != 0 {
+			last := make([]byte, layout.BlockSize)
+			copy(last, data[whole*layout.BlockSize:])
+			w.add(r.Start+extent.Addr(whole), last)
+		}
 		data = data[n:]
 	}
 }

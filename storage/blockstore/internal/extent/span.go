@@ -64,6 +64,22 @@ func (sp Span) WholeBlocks() (from, n uint32) {
 	return from, n
 }
 
+// PartialBlocks returns the blocks that the span covers only partly, as spans of whole blocks, which may be empty.
+// Two such blocks that are adjacent make one span.
+func (sp Span) PartialBlocks() (out [2]Span) {
+	if sp.N == 0 {
+		return out
+	}
+	from, whole := sp.WholeBlocks()
+	if whole == 0 {
+		from = sp.N
+	}
+	return [2]Span{
+		{First: sp.First, N: from, Tail: layout.BlockSize},
+		{First: sp.First + from + whole, N: sp.N - from - whole, Tail: layout.BlockSize},
+	}
+}
+
 // At returns the offset of block i of the span within the range. A partial first block is at offset 0.
 func (sp Span) At(i uint32) int {
 	if i == 0 {

@@ -114,7 +114,7 @@ type Change struct {
 	// Inherited has the allocated blocks of the volume's base, one mask per leaf, starting with the leaf of First. It
 	// may be nil if the volume has no base or no block is deallocated.
 	Inherited []uint64
-	// Deferred means that the data of the new blocks is not written yet.
+	// Deferred means that the data of some new blocks is not written yet.
 	Deferred bool
 	// Repair means that the blocks get the data that they should already have, so that it counts as no write.
 	Repair bool

@@ -58,7 +58,7 @@ type Overlay struct {
 	// Overwritten and Discarded are the blocks that the changes freed. The disk space of discarded blocks is returned
 	// to the file system.
 	Overwritten, Discarded []extent.Run
-	// Deferred lists the blocks that have yet to be written to the data file.
+	// Deferred includes the blocks that have yet to be written to the data file.
 	Deferred []extent.Run
 	// Added lists the blocks that the changes put to use.
 	Added []extent.Run
