@@ -578,6 +578,14 @@ groups:
         annotations:
           summary: "A restored volume needs confirmation"
           description: "Check that the volume is still in use, and has the right LUNs and hosts. If a host cluster shares it, make sure that one side has stopped. Then run: ashlar volume accept VOLUME. Run ashlar cluster status for the details."
+      - alert: AshlarHostsSuspended
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"hosts-suspended\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: hosts-suspended, severity: critical}
+        annotations:
+          summary: "A restored access list needs confirmation"
+          description: "Start the machines that are down. Otherwise check each of these hosts, and deny it or allow it again, with the secret that it has now (ashlar target allow). Run ashlar cluster status for the details."
       - alert: AshlarDeletionUnknown
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"deletion-unknown\"}) > 0"
         for: 2m

@@ -75,6 +75,7 @@ var effects = map[string]string{
 	"commands-wait":           "Commands have waited at a gateway for 10 s or more, without an error.",
 	"volumes-wait":            "I/O to parts of these volumes waits, without an error.",
 	"volume-doubted":          "No host can access it, because a host might get outdated data, or both sides of its cluster could write.",
+	"hosts-suspended":         "These hosts cannot access the target's volumes.",
 	"deletion-unknown":        "Hosts cannot access the volume. It keeps its space until you decide.",
 	"volume-salvaged":         "No host can access them, because their last writes may be missing. Their schedules are paused: a backup or a standby may be newer.",
 	"volume-gone":             "It was deleted after the metadata backup, but is listed again.",

@@ -449,6 +449,12 @@ var (
 			"unmapped or deleted, and the restore would have undone that.",
 	}, action.Format("Check that the volume is still in use, and has the right LUNs and hosts. If a host cluster shares it, make sure "+
 		"that one side has stopped. Then run: %s", action.VolumeAccept.If(action.Checked)))
+	HostsSuspended = row(Kind{
+		ID: "hosts-suspended", Severity: Critical, Title: "A restored access list needs confirmation",
+		Text: "Target {target} does not admit {hosts}: a host may have been denied or have got a new secret after the metadata backup, " +
+			"and no disk that responds has the current list.",
+	}, action.Format("Start the machines that are down. Otherwise check each of these hosts, and deny it or allow it again, with the "+
+		"secret that it has now (%s).", action.TargetAllowAny))
 	DeletionUnknown = row(Kind{
 		ID: "deletion-unknown", Severity: Warning, Title: "A volume in the trash may have been in use",
 		Text: "After the metadata restore, the trash has {volumes}, which may have been undeleted since the backup. " +

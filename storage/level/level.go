@@ -8,6 +8,7 @@
 //   - on data disks: the revoked credentials, and the list of reserved volumes
 //   - in raft logs: sideloaded payloads of writes that begin or end within a block
 //   - in the metadata and in copysets: fills, and the identities of LUNs from another SAN
+//   - in the metadata and in descriptions: the stamps of access lists, which most volumes of a group have instead of the list
 //   - in the metadata: the former tokens of a user, and the ids of tokens that have lost rights
 //   - in the metadata: the weekday of a schedule, and its time zone if the interval is not whole days
 //   - in repositories: owner records, and their keys, sealed for the recovery key
@@ -49,6 +50,8 @@ const (
 	Calendars Level = 9
 	// UnalignedSideloads is the level from which every chunkserver reads log entries whose sideloaded payload has partial blocks.
 	UnalignedSideloads Level = 9
+	// ListStamps is the level from which every metaserver knows descriptions of volumes without their access lists.
+	ListStamps Level = 9
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Safeguards
 )

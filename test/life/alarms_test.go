@@ -116,7 +116,7 @@ func (l *life) explains(a *metav1.Alarm) bool {
 	case "volume-lost-blocks", "volumes-lost-blocks": // a rollback or a clone can bring back the losses of an earlier period
 		return slices.ContainsFunc(l.seen.volumes, l.mayBeUnreadable)
 	case "stray-replicas", "volume-doubted", "volume-gone", "volume-unreconciled", "volume-unrecorded", "volume-truncated", "import-unknown",
-		"deletion-unknown":
+		"deletion-unknown", "hosts-suspended":
 		return l.restored && l.unsettled(l.restoredAt, l.undeleted)
 
 	// Work.

@@ -223,7 +223,7 @@ const reconcileMax = 10 * time.Minute
 // restoreAlarms are the alarms that a restore can leave for the administrator.
 var restoreAlarms = []string{
 	alarm.VolumeUnreconciled.ID, alarm.VolumeUnrecorded.ID, alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID,
-	alarm.DeletionUnknown.ID,
+	alarm.DeletionUnknown.ID, alarm.HostsSuspended.ID,
 }
 
 // awaitReconciled waits until the restored volumes have been compared with their copysets, or the comparison is stuck.

@@ -14,8 +14,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// decisionAlarms are those by which a restore asks for a decision about a volume.
-var decisionAlarms = []string{alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID, alarm.DeletionUnknown.ID}
+// decisionAlarms are those by which a restore asks for a decision about a volume or a host.
+var decisionAlarms = []string{
+	alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID, alarm.DeletionUnknown.ID, alarm.HostsSuspended.ID,
+}
 
 // finishRecovery ends the recovery on a machine that has its certificate.
 func (r *run) finishRecovery(ctx context.Context, cfg *machine.Config) error {

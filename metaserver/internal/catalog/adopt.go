@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -61,12 +62,13 @@ func (a *adoption) run(restored layout.AccessGeneration) {
 		return
 	}
 	differs := a.cat.differs(a.old, a.found)
-	if !differs && a.old.Stamps.Adopted == a.found.Stamp {
+	if !differs && !a.found.stampsLists() && a.old.Stamps.Adopted == a.found.Stamp {
 		return
 	}
 	a.revokedSince = a.found.Volume.Access > restored
 	a.next = new(*a.old)
 	a.next.Stamps.Adopted = a.found.Stamp
+	a.next.Stamps.WithoutLists = a.found.stampsLists()
 	if differs && a.old.Stamps.Adopted != a.found.Stamp {
 		a.next.Restore.Updated = true
 		a.cat.o.Log.Warn("a volume has changed since the metadata backup, and gets its state from its copysets",
@@ -93,8 +95,14 @@ func (d *Description) supersedes(v *VolumeRecord, restored layout.AccessGenerati
 // differs reports whether a description has anything to adopt. The caller holds the turn.
 func (cat *Catalog) differs(v *VolumeRecord, found *Description) bool {
 	luns, _ := describeLUNs(v.ID, cat.Targets.mapping(v.ID))
-	return v.Name != found.Volume.Name || (v.Trash != nil) != found.InTrash || !reflect.DeepEqual(luns, found.LUNs) ||
+	return v.Name != found.Volume.Name || (v.Trash != nil) != found.InTrash || !slices.EqualFunc(luns, found.LUNs, sameLUN) ||
 		v.Limit != found.Volume.Limit || v.ReservedSize != found.Volume.ReservedSize || !maps.Equal(v.Labels, found.Volume.Labels)
+}
+
+// sameLUN reports whether two LUNs are equal, apart from what only one of them says about the access list.
+func sameLUN(a, b DescribedLUN) bool {
+	sameList := a.ListOmitted || b.ListOmitted || reflect.DeepEqual(a.Grants, b.Grants)
+	return a.Target == b.Target && a.LUN == b.LUN && a.ReadOnly == b.ReadOnly && sameList
 }
 
 // replaces reports whether the description is newer than all these stamps.

@@ -69,8 +69,11 @@ func (a *adoption) joinTargets() {
 		if a.isReplaced(t) || (old == nil && !a.mayGrant(t)) {
 			continue
 		}
-		if old == nil || a.hasNewestList(old) {
+		if l.ListOmitted {
+			a.checkList(t, l)
+		} else if old == nil || a.hasNewestList(old) {
 			a.takeList(t, l.Grants)
+			a.tookList(t)
 		}
 		a.takeLUN(t, l)
 		if old == nil || !reflect.DeepEqual(old, t) {
@@ -139,13 +142,13 @@ func (a *adoption) hasNewestList(t *TargetRecord) bool {
 			known = newest(known, a.cat.Targets.listKnownBy(l))
 		}
 	}
-	return a.replaces(known)
+	return a.replaces(known) && !older(a.found.Stamp, t.List.Adopted)
 }
 
 // listKnownBy returns the Stamp of the adopted description that has a LUN, and with it the access list of its target. It is
 // zero if there is none. The caller holds the turn.
 func (ts *Targets) listKnownBy(l LUN) Stamp {
-	if v := ts.cat.Volumes.any(l.Volume); v != nil && !older(v.Stamps.Adopted, l.Changed) {
+	if v := ts.cat.Volumes.any(l.Volume); v != nil && !v.Stamps.WithoutLists && !older(v.Stamps.Adopted, l.Changed) {
 		return v.Stamps.Adopted
 	}
 	return Stamp{}

@@ -45,7 +45,7 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant, c Consent) (*
 		if err := ts.allow(x, t, &next); err != nil {
 			return false, err
 		}
-		if ts.sameEntry(t.IQN, old, t.Grants[i]) {
+		if ts.sameEntry(t.IQN, old, t.Grants[i]) && !t.Suspends(old) {
 			x.Restates()
 		}
 		return true, nil
@@ -215,7 +215,7 @@ func (ts *Targets) allowed(volume layout.VolumeID, initiator string, binding uin
 	for _, t := range ts.mapping(volume) {
 		for _, g := range t.Grants {
 			switch {
-			case g.Binding.Number != binding:
+			case g.Binding.Number != binding, t.Suspends(g):
 			case g.Name == initiator:
 				return byName
 			case g.Name == anyInitiator && matchesAny(initiator):

@@ -44,12 +44,15 @@ type Description struct {
 	LastSalvage uint64 `json:"last_salvage,omitempty"`
 }
 
-// DescribedLUN is a LUN of a described volume, with the access list of its target.
+// DescribedLUN is a LUN of a described volume, with the access list of its target or the stamp of its last revocation.
 type DescribedLUN struct {
 	Target   string        `json:"target"`
 	LUN      uint32        `json:"lun"`
 	ReadOnly bool          `json:"read_only,omitempty"`
 	Grants   []SealedGrant `json:"grants,omitempty"`
+	// Revoked is as in ListStamps. Unless it is zero, the list may be omitted.
+	Revoked     Stamp `json:"revoked,omitzero"`
+	ListOmitted bool  `json:"list_omitted,omitempty"`
 }
 
 // describe returns the descriptions of a volume's copy, and of the one that a move is building. The caller holds the turn
@@ -86,6 +89,10 @@ func describeLUNs(id layout.VolumeID, targets []*TargetRecord) (out []DescribedL
 	for _, t := range targets {
 		described := describeLUN(id, t)
 		size := sizeOf(described)
+		if size > room && described.Revoked != (Stamp{}) {
+			described.Grants, described.ListOmitted = nil, true
+			size = sizeOf(described)
+		}
 		if size > room {
 			omitted = true
 			continue
@@ -98,7 +105,10 @@ func describeLUNs(id layout.VolumeID, targets []*TargetRecord) (out []DescribedL
 
 func describeLUN(id layout.VolumeID, t *TargetRecord) DescribedLUN {
 	l := t.LUNs[t.indexOf(id)]
-	described := DescribedLUN{Target: t.IQN, LUN: l.LUN, ReadOnly: l.ReadOnly}
+	described := DescribedLUN{Target: t.IQN, LUN: l.LUN, ReadOnly: l.ReadOnly, Revoked: t.List.Revoked, ListOmitted: !t.listsWith(id)}
+	if described.ListOmitted {
+		return described
+	}
 	for _, g := range t.Grants {
 		g.Allowed = Stamp{}
 		described.Grants = append(described.Grants, g)
@@ -112,6 +122,11 @@ func (d *Description) lunIn(iqn string) *DescribedLUN {
 		return &d.LUNs[i]
 	}
 	return nil
+}
+
+// stampsLists reports whether a LUN has the stamp of its target's last revocation.
+func (d *Description) stampsLists() bool {
+	return slices.ContainsFunc(d.LUNs, func(l DescribedLUN) bool { return l.Revoked != Stamp{} })
 }
 
 // mayOmit reports whether a volume's LUN in t may be missing from its description only for lack of space. Old descriptions

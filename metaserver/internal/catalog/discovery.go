@@ -243,7 +243,7 @@ func (d *Discovery) reconcileAgain(old *VolumeRecord) *VolumeRecord {
 func (d *Discovery) newRecord(x *metastore.Tx, found *Description) *VolumeRecord {
 	vs := d.cat.Volumes
 	v := *found.Volume
-	v.Stamps = VolumeStamps{Adopted: found.Stamp}
+	v.Stamps = VolumeStamps{Adopted: found.Stamp, WithoutLists: found.stampsLists()}
 	v.Restore = Restore{Discovered: true, Access: v.Access}
 	if found.Reserved {
 		v.NeedsConfirmation = ConfirmAccess

@@ -110,7 +110,7 @@ func (ts *Targets) allowHost(x *metastore.Tx, t *TargetRecord, old *SealedGrant,
 		return ts.allow(x, t, &g)
 	}
 	next, err := ts.updated(t.IQN, old, g)
-	if err != nil || ts.holds(t.IQN, old, &next) {
+	if err != nil || ts.holds(t.IQN, old, &next) && !t.Suspends(*old) {
 		return err
 	}
 	return ts.allow(x, t, &next)

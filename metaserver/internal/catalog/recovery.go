@@ -78,8 +78,11 @@ func (cat *Catalog) adoptProbed(ctx context.Context, p probe) (updated map[layou
 	for _, found := range descriptions {
 		err := cat.w.Update(ctx, func(x *metastore.Tx) error {
 			v := cat.Volumes.any(found.Volume.ID)
-			if v != nil && cat.differs(v, found) {
-				updated[v.ID] = true
+			if v == nil {
+				return nil
+			}
+			updated[v.ID] = cat.differs(v, found)
+			if updated[v.ID] || found.stampsLists() {
 				a := &adoption{cat: cat, x: x, found: found, old: v}
 				a.run(v.restoredAccess())
 			}
@@ -121,7 +124,7 @@ func (cat *Catalog) recoverVolume(old *VolumeRecord, above uint64, p probe) *Vol
 	states := p.inv[v.CopyID()]
 	found := newestDescription(states)
 	if found != nil && !old.Deleting && found.supersedes(old, old.restoredAccess()) { // adoptProbed has seen it
-		v.Stamps.Adopted = found.Stamp
+		v.Stamps.Adopted, v.Stamps.WithoutLists = found.Stamp, found.stampsLists()
 	}
 	v.Restore.Enforced = old.enforcedInLostMetadata(states)
 	if !v.Restore.Hold && !deletedIn(states) {

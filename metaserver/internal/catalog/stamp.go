@@ -25,6 +25,8 @@ type VolumeStamps struct {
 	Unbound Stamp `json:"unbound,omitzero"`
 	// Adopted is the newest description that the metadata has taken over after a restore.
 	Adopted Stamp `json:"adopted,omitzero"`
+	// WithoutLists means that this description may lack access lists. Their targets record which ones it has.
+	WithoutLists bool `json:"without_lists,omitempty"`
 }
 
 func older(a, b Stamp) bool { return a.Compare(b) < 0 }

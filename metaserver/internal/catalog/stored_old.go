@@ -134,7 +134,9 @@ func (b *Backup) lunsOf(v *VolumeRecord) []DescribedLUN {
 				t.Grants = append(t.Grants, g.SealedGrant)
 			}
 		}
-		targets = append(targets, t)
+		complete := *t
+		complete.Grants, complete.List = t.ActiveGrants(), ListStamps{}
+		targets = append(targets, &complete)
 	}
 	luns, _ := describeLUNs(v.ID, targets)
 	return luns

@@ -67,6 +67,8 @@ type TargetRecord struct {
 	// have been removed, as far as that matters since a metadata restore.
 	Created Stamp `json:"created,omitzero"`
 	Denied  Stamp `json:"denied,omitzero"`
+	// List tells restored metadata whether the access list is outdated.
+	List ListStamps `json:"list,omitzero"`
 }
 
 func (t *TargetRecord) clone() *TargetRecord {
@@ -215,6 +217,7 @@ func (ts *Targets) change(ctx context.Context, iqn string, c Consent, f func(*me
 // put adds a target's record to x. It skips the write if only access entries have changed.
 func (ts *Targets) put(x *metastore.Tx, t *TargetRecord) {
 	ts.cat.Describer.stampLUNs(t)
+	ts.cat.Describer.stampList(t)
 	if old := ts.mu.targets[t.IQN]; old == nil || !sameRecord(old, t) {
 		x.Put(targetTable, t.IQN, t)
 	}

@@ -64,7 +64,7 @@ var families = []family{
 	{kinds: kinds{alarm.VolumeLostBlocks}, key: together},
 	{key: together, title: naming("the restored metadata is older than the data on the disks", ""), kinds: kinds{
 		alarm.VolumeDoubted, alarm.VolumeGone, alarm.VolumeTruncated, alarm.VolumeUnreconciled, alarm.VolumeUnrecorded, alarm.ImportUnknown, alarm.Strays,
-		alarm.DeletionUnknown,
+		alarm.DeletionUnknown, alarm.HostsSuspended,
 	}},
 	{kinds: kinds{alarm.VolumeWaits}, key: together},
 	{kinds: kinds{alarm.EtcdSilent}, key: together},

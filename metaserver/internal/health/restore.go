@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -40,6 +41,20 @@ func (p *problems) restoreProblems() {
 	}
 	p.unconfirmedDeletions()
 	p.unrecordedProblems()
+	p.suspendedHosts()
+}
+
+// suspendedHosts raises the alarms about access entries that may have been revoked in the lost metadata.
+func (p *problems) suspendedHosts() {
+	for _, t := range p.Catalog.Targets {
+		var hosts []string
+		for _, g := range t.SuspendedGrants() {
+			hosts = append(hosts, cmp.Or(g.HostName, g.Name))
+		}
+		if len(hosts) > 0 {
+			p.raise(alarm.HostsSuspended, alarm.With{"target": t.Name(), "hosts": format.Few(hosts, listMax)})
+		}
+	}
 }
 
 // unconfirmedDeletions raises the alarm about volumes in the trash that may have been undeleted in the lost metadata.

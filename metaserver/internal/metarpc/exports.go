@@ -201,7 +201,7 @@ func (e *Exports) catalogChanges(p *clusterview.View, cat *catalog.Catalog, c *c
 	for _, t := range c.Targets {
 		m := e.target(p, cat, t)
 		x.Targets = append(x.Targets, m)
-		if len(t.Redirects) > 0 || len(m.GetInitiators()) < len(t.Grants) {
+		if len(t.Redirects) > 0 || len(m.GetInitiators()) < len(t.ActiveGrants()) {
 			e.recheck = append(e.recheck, t.IQN)
 		}
 	}
@@ -256,7 +256,7 @@ func (e *Exports) target(p *clusterview.View, cat *catalog.Catalog, t *catalog.T
 	out.Redirects = slices.DeleteFunc(out.Redirects, func(r *metav1.Redirect) bool { // stored while the gateway was announced
 		return clusterview.UnannouncedAt(p.Cluster.Gateways, r.GetAddress()) != ""
 	})
-	for _, g := range t.Grants {
+	for _, g := range t.ActiveGrants() {
 		o, err := cat.Targets.OpenGrant(t.IQN, g)
 		at := t.IQN + " " + g.Name
 		if err != nil {

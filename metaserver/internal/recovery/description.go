@@ -183,7 +183,7 @@ func (o *Options) describe() *description {
 		for _, l := range t.LUNs {
 			out.LUNs = append(out.LUNs, lun{LUN: l.LUN, Family: families[l.Volume], ReadOnly: l.ReadOnly})
 		}
-		for _, sealed := range t.Grants {
+		for _, sealed := range t.ActiveGrants() {
 			g, err := o.Catalog.Targets.OpenGrant(t.IQN, sealed)
 			out.Initiators = append(out.Initiators, initiator{
 				Name: sealed.Name, ChapUser: g.ChapUser, ChapSecret: []byte(g.ChapSecret), ChapOldSecret: []byte(g.ChapOldSecret),
