@@ -91,17 +91,23 @@ func (inv *invocation) confirmChanges(changes []*site.Change) error {
 
 // apply makes the changes, and prints each when it is made.
 func (inv *invocation) apply(ctx context.Context, file string, changes []*site.Change, dryRun bool) error {
-	for done, c := range changes {
-		if !dryRun {
-			if err := inv.makeChange(ctx, c); err != nil {
-				return inv.applyError(file, c, err, done, len(changes))
-			}
+	do := func(c *site.Change) error {
+		if dryRun {
+			return nil
 		}
+		return inv.makeChange(ctx, c)
+	}
+	done := 0
+	failed, err := site.Run(changes, do, func(c *site.Change) {
+		done++
 		if !inv.JSON {
 			writeRow(inv.Out, c)
 		}
+	})
+	if err != nil {
+		return inv.applyError(file, failed, err, done, len(changes))
 	}
-	err := inv.Print(applyOut{len(changes) > 0 && !dryRun, orEmpty(changes)}, func(w io.Writer) {
+	err = inv.Print(applyOut{len(changes) > 0 && !dryRun, orEmpty(changes)}, func(w io.Writer) {
 		switch {
 		case len(changes) == 0:
 			writeRow(w, "Nothing to change.")

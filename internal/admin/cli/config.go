@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"io"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -42,9 +43,14 @@ It is no backup: it has no data, and no identities of volumes or targets.`
 // siteCluster returns the invocation's cluster. It reports each pending gateway and copyset once.
 func (inv *invocation) siteCluster() *site.Cluster {
 	gateways, copysets := map[string]bool{}, map[uint64]bool{}
+	var mu sync.Mutex
 	return &site.Cluster{
 		Admin: inv.Admin, Trust: inv.Trust, Timeout: inv.Timeout, Note: inv.Err.Note,
-		Pending: func(g []string, c []uint64) { inv.warnPendingRevocation(unseen(gateways, g), unseen(copysets, c)) },
+		Pending: func(g []string, c []uint64) {
+			mu.Lock()
+			defer mu.Unlock()
+			inv.warnPendingRevocation(unseen(gateways, g), unseen(copysets, c))
+		},
 	}
 }
 

@@ -18,7 +18,7 @@ type Cluster struct {
 	Timeout time.Duration
 	// Note receives remarks for the user.
 	Note func(format string, args ...any)
-	// Pending receives the gateways and copysets that a change has not reached yet.
+	// Pending receives the gateways and copysets that a change has not reached yet. Run may call it concurrently.
 	Pending func(gateways []string, copysets []uint64)
 
 	state object

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,7 +76,7 @@ type rig struct {
 	random *rand.Rand
 	dir    string
 	// callsLeft counts down to the kill, unless it is 0.
-	callsLeft int
+	callsLeft atomic.Int64
 	kills     int
 }
 
@@ -83,13 +84,14 @@ var errKilled = status.Error(codes.Canceled, "killed")
 
 // Invoke loses the request or the reply of the last call, and sometimes the metaserver too.
 func (r *rig) Invoke(ctx context.Context, method string, q, reply any, options ...grpc.CallOption) error {
-	if r.callsLeft--; r.callsLeft != 0 {
+	if r.callsLeft.Add(-1) != 0 {
 		return r.Client.Conn().Invoke(ctx, method, q, reply, options...)
 	}
 	if r.random.IntN(3) > 0 {
 		_ = r.Client.Conn().Invoke(ctx, method, q, reply, options...)
 	}
-	if r.kills++; r.random.IntN(8) == 0 {
+	r.kills++
+	if r.random.IntN(8) == 0 {
 		m := r.Active()
 		m.Kill()
 		m.Start()
@@ -106,7 +108,7 @@ func (r *rig) must(err error) {
 }
 
 func (r *rig) connect() *site.Cluster {
-	r.callsLeft = 0
+	r.callsLeft.Store(0)
 	return &site.Cluster{
 		Admin: metav1.NewAdminClient(r), Trust: metav1.NewTrustClient(r), Timeout: time.Minute,
 		Note: func(string, ...any) {}, Pending: func([]string, []uint64) {},
@@ -129,22 +131,22 @@ func (r *rig) plan(text string) []*site.Change {
 	return changes
 }
 
+func (r *rig) make(c *site.Change) error {
+	ctx, cancel := context.WithTimeout(r.t.Context(), 5*time.Minute)
+	defer cancel()
+	return c.Make(ctx, true)
+}
+
 // converge repeats a run until one is not killed. Nothing may be left to do then.
 func (r *rig) converge(text string) {
 	r.writeSecrets(text)
 	for killed := true; killed; {
-		killed = false
 		changes := r.plan(text)
-		r.callsLeft = 1 + r.random.IntN(12)
-		for _, c := range changes {
-			ctx, cancel := context.WithTimeout(r.t.Context(), 5*time.Minute)
-			err := c.Make(ctx, true)
-			cancel()
-			if killed = errors.Is(err, errKilled); killed {
-				break
-			} else if err != nil {
-				r.t.Fatalf("%s: %v\n%s", c, err, text)
-			}
+		r.callsLeft.Store(1 + r.random.Int64N(12))
+		failed, err := site.Run(changes, r.make, func(*site.Change) {})
+		killed = errors.Is(err, errKilled)
+		if err != nil && !killed {
+			r.t.Fatalf("%s: %v\n%s", failed, err, text)
 		}
 	}
 	if changes := r.plan(text); len(changes) > 0 {

@@ -1,0 +1,67 @@
+package site_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/admin/site"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+)
+
+// twoGroups returns a site with the groups a and b, which have n LUNs each.
+func twoGroups(n int) string {
+	volumes, groups := "volumes:\n", "host-groups:\n"
+	for _, group := range []string{"a", "b"} {
+		groups += fmt.Sprintf("  %s:\n    luns:\n", group)
+		for lun := range n {
+			volumes += fmt.Sprintf("  %s%d: {size: 1MiB}\n", group, lun)
+			groups += fmt.Sprintf("      %d: %s%[1]d\n", lun, group)
+		}
+	}
+	return volumes + groups
+}
+
+// TestRunMapsLUNsTogether runs in virtual time. The gateways get at most 20 sets of exports a second.
+func TestRunMapsLUNsTogether(t *testing.T) {
+	testcluster.Test(t, testcluster.Small(), func(t *testing.T, c *testcluster.Cluster) {
+		r := &rig{t: t, Cluster: c}
+		text := twoGroups(30)
+		changes := r.plan(text)
+		var made []*site.Change
+		began := time.Now()
+		_, err := site.Run(changes, r.make, func(c *site.Change) { made = append(made, c) })
+		r.must(err)
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("60 LUNs took %v", took)
+		}
+		if left := r.plan(text); len(left) > 0 || !slices.Equal(made, changes) {
+			t.Errorf("the run reported %v, and left %v", made, left)
+		}
+	})
+}
+
+func TestRunStopsAfterFailedLUN(t *testing.T) {
+	testcluster.Test(t, testcluster.Small(), func(t *testing.T, c *testcluster.Cluster) {
+		r := &rig{t: t, Cluster: c}
+		text := twoGroups(3)
+		changes := r.plan(text)
+		refused := errors.New("refused")
+		refuseOne := func(c *site.Change) error {
+			if c.Group == "a" && c.Name == "1" {
+				return refused
+			}
+			return r.make(c)
+		}
+		made := 0
+		failed, err := site.Run(changes, refuseOne, func(*site.Change) { made++ })
+		if !errors.Is(err, refused) || failed.Name != "1" {
+			t.Fatalf("%v failed with %v", failed, err)
+		}
+		if left := r.plan(text); len(left) != 5 || made != len(changes)-5 {
+			t.Errorf("%d of %d changes were reported, and these are left instead of one LUN and group b: %v", made, len(changes), left)
+		}
+	})
+}
