@@ -185,7 +185,7 @@ func (a admissionCheck) cutting() error {
 	if a.cat.Snapshots.Summary(a.v.ID).Cutting == 0 {
 		return nil
 	}
-	return apierr.New(apierr.Precondition, "a snapshot of volume %q is being taken: try again in a moment", a.v.Name)
+	return cuttingError{apierr.New(apierr.Precondition, "a snapshot of volume %q is being taken: try again in a moment", a.v.Name)}
 }
 
 // inbound is the state of a standby volume, and of one that is being restored from a backup.

@@ -21,7 +21,8 @@ func (a *adminServer) DeleteVolume(ctx context.Context, r *metav1.DeleteVolumeRe
 	if r.GetDeleted() != "" {
 		d.Pending, err = cat.Trash.Purge(ctx, r.GetDeleted())
 	} else {
-		d, err = cat.Trash.Delete(ctx, catalog.DeleteRequest{Name: r.GetName(), Now: r.GetNow(), WithSnapshots: r.GetWithSnapshots(), Request: requestOf(ctx)})
+		q := catalog.DeleteRequest{Name: r.GetName(), Now: r.GetNow(), WithSnapshots: r.GetWithSnapshots(), Request: requestOf(ctx)}
+		d, err = catalog.AfterSnapshot(ctx, func() (catalog.DeleteResult, error) { return cat.Trash.Delete(ctx, q) })
 	}
 	if alreadyApplied(ctx, err) {
 		d.Volume = deletedBy(cat, requestOf(ctx))

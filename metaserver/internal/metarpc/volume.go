@@ -104,7 +104,7 @@ func (a *adminServer) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRe
 		return nil, err
 	}
 	return a.changeVolume(ctx, r.GetName(), func(cat *catalog.Catalog) (*catalog.VolumeRecord, error) {
-		return cat.Volumes.Resize(ctx, r.GetName(), r.GetSize())
+		return catalog.AfterSnapshot(ctx, func() (*catalog.VolumeRecord, error) { return cat.Volumes.Resize(ctx, r.GetName(), r.GetSize()) })
 	})
 }
 
