@@ -34,7 +34,8 @@
 //
 // Between machines with certificates, a stream starts with TLS 1.3 (storage/trust), which carries the hello and the
 // answer. Frames then use the bare socket, unless the answer has flag 1, in which case they use TLS too. The hello
-// requests that with the same flag, which a stream for a raft snapshot always has.
+// requests that with the same flag, which a stream for a raft snapshot always has. Either end can ask for it. For
+// other streams within one machine, neither does.
 //
 // A client can also open a stream through another chunkserver, with flag 256 in a first hello (relay.go).
 package stream

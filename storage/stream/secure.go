@@ -3,6 +3,7 @@ package stream
 import (
 	"bufio"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/socket"
@@ -22,10 +23,19 @@ func knownFlags(nc *trust.Conn) uint32 {
 
 // wantedFlags returns the flags that this machine wants on a connection.
 func wantedFlags(id *trust.Identity, nc *trust.Conn, p Purpose) uint32 {
-	if p == RaftSnapshot || id.State().GetEncryptData() {
+	if p == RaftSnapshot || id.State().GetEncryptData() && !staysOnMachine(id, nc) {
 		return knownFlags(nc)
 	}
 	return 0
+}
+
+// staysOnMachine reports whether the other end has this machine's certificate, and the socket's own address. Through a relay on
+// another machine, at least one end sees two addresses. A loopback address does not count, because it may be that of a tunnel.
+func staysOnMachine(id *trust.Identity, nc *trust.Conn) bool {
+	local, _ := netip.ParseAddrPort(nc.LocalAddr().String()) // it is not valid after an error
+	remote, _ := netip.ParseAddrPort(nc.RemoteAddr().String())
+	return nc.Caller.Certified() && nc.Caller.ID == id.Machine().ID &&
+		local.IsValid() && local.Addr() == remote.Addr() && !local.Addr().IsLoopback()
 }
 
 // afterHello creates the stream for a connection whose hello was accepted with a.

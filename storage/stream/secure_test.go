@@ -54,7 +54,11 @@ func machines(t testing.TB, gatewayWants, serverWants bool) (gateway, server *tr
 }
 
 func serveAs(t testing.TB, id *trust.Identity, service Service) string {
-	lis, err := network.Listen("127.0.0.1:0")
+	return serveAt(t, "127.0.0.1:0", id, service)
+}
+
+func serveAt(t testing.TB, address string, id *trust.Identity, service Service) string {
+	lis, err := network.Listen(address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,6 +103,36 @@ func TestEncryption(t *testing.T) {
 		if wire := seen(); bytes.Contains(wire, patterned(4096)[:64]) == (wants[0] || wants[1]) || bytes.Contains(wire, []byte(magic)) {
 			t.Errorf("%v: the wrong parts are in the clear", wants)
 		}
+	}
+}
+
+// TestEncryptionWithinMachine: a stream is in plaintext only if both its certificates and its addresses are those of one machine.
+func TestEncryptionWithinMachine(t *testing.T) {
+	for _, c := range []struct {
+		name, from, to          string
+		otherMachine, encrypted bool
+	}{
+		{name: "own disk", from: "10.0.0.1", to: "10.0.0.1"},
+		{name: "own disk through a relay, or a copy of the machine", from: "10.0.0.2", to: "10.0.0.1", encrypted: true},
+		{name: "another machine through an own relay", from: "10.0.0.1", to: "10.0.0.1", otherMachine: true, encrypted: true},
+		{name: "loopback", from: "127.0.0.1", to: "127.0.0.1", encrypted: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			simnet.Test(t, func(t *testing.T) {
+				client, server := machines(t, true, true)
+				if !c.otherMachine {
+					cluster := trusttest.Closed(t)
+					cluster.State.EncryptData = true
+					server = cluster.Machine(t, trust.Gateway, trust.Chunkserver)
+					client = server
+				}
+				client.SetDialer(simnet.Current().NewNode(c.from).Dial)
+				r := dialAs(t, client, serveAt(t, c.to+":0", server, Service{Max: testMax, Serve: echo}), nil)
+				if got := r.cipher != nil; got != c.encrypted {
+					t.Errorf("encrypted: %v", got)
+				}
+			})
+		})
 	}
 }
 
