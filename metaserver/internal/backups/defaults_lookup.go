@@ -50,8 +50,10 @@ func (b *Backups) repositoryObstacle(d *Default, last *snapshots.Schedule) gap {
 	if d.Repository == "" {
 		return gap{}
 	}
-	if _, err := b.o.Jobs.Repositories.FindWritable(d.Repository); err != nil && last != nil {
-		return gap{cause: fmt.Sprintf("the default schedule for %s cannot make backups: %v", d.Selector, err)}
+	if last != nil {
+		if _, err := b.o.Jobs.Repositories.FindWritable(d.Repository); err != nil {
+			return gap{cause: fmt.Sprintf("the default schedule for %s cannot make backups: %v", d.Selector, err)}
+		}
 	}
 	if !b.scanned(b.list(d.Repository)) {
 		return gap{cause: fmt.Sprintf("repository %s has not been read yet: see ashlar repository list", d.Repository)}
@@ -102,7 +104,7 @@ func (b *Backups) current(v *catalog.VolumeRecord) *snapshots.Schedule {
 	return b.inherited(v.ID)
 }
 
-// inherited returns the schedule from which a volume's own takes its backup settings. It is the same during a restore, import or
+// inherited returns the schedule that a volume's own replaces, without the cache. It is the same during a restore, import or
 // clone as after it.
 func (b *Backups) inherited(id layout.VolumeID) *snapshots.Schedule {
 	return b.scheduleFor(b.o.Catalog.Volumes.Record(id), b.stored(id)).schedule
@@ -124,18 +126,18 @@ type cachedChoice struct {
 	causes causes
 }
 
-// causes has what else may end an obstacle.
+// causes has what else may begin or end an obstacle.
 type causes struct {
 	repository         gap
 	snapshots, backups int
 }
 
-func (b *Backups) causesOf(v *catalog.VolumeRecord, c choice) causes {
-	if c.obstacle == (gap{}) {
+func (b *Backups) causesOf(c cachedChoice) causes {
+	if c.selected == nil || c.schedule == c.stored && c.obstacle == (gap{}) {
 		return causes{}
 	}
-	chain := b.list(c.selected.Repository).chains[Family(v)]
-	return causes{b.repositoryObstacle(c.selected, c.schedule), len(b.o.Catalog.Snapshots.Records(v.ID)), len(chain)}
+	chain := b.list(c.selected.Repository).chains[Family(c.volume)]
+	return causes{b.repositoryObstacle(c.selected, c.stored), len(b.o.Catalog.Snapshots.Records(c.volume.ID)), len(chain)}
 }
 
 // lookup returns the schedule of a volume. No default schedule selects one that is not governed.
@@ -148,9 +150,9 @@ func (b *Backups) lookup(v *catalog.VolumeRecord) choice {
 	cache.Lock()
 	defer cache.Unlock()
 	c := cache.byVolume[v.ID]
-	if c.volume != v || c.stored != stored || c.causes != b.causesOf(v, c.choice) {
+	if c.volume != v || c.stored != stored || c.causes != b.causesOf(c) {
 		c = cachedChoice{choice: b.scheduleFor(v, stored), volume: v, stored: stored}
-		c.causes = b.causesOf(v, c.choice)
+		c.causes = b.causesOf(c)
 		cache.byVolume[v.ID] = c
 		cache.misses++
 	}

@@ -126,9 +126,10 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 	votes := map[*backup]int{}
 	lost := map[string]bool{}
 	for _, id := range c.Volumes {
-		family := Family(b.o.Catalog.Volumes.Record(id))
+		v := b.o.Catalog.Volumes.Record(id)
+		family := Family(v)
 		all, taken := scheduledOf(l.chains[family], family, anyBackup)
-		expires, isLost := c.ExpiringBackups(schedules.Of(id), taken, b.o.Now())
+		expires, isLost := c.ExpiringBackups(b.current(v), taken, b.o.Now())
 		for i, r := range all {
 			if expires[i] {
 				votes[r]++

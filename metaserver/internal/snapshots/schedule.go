@@ -96,8 +96,8 @@ type ScheduleRequest struct {
 	NoBackups               bool
 	// CheckBackups may refuse a new schedule that makes backups. It is called with the turn held, and may be nil.
 	CheckBackups func(*Schedule) error
-	// Current replaces Schedules.Of as the source of the backup settings that the request leaves open. It is called with the turn
-	// held, and may be nil.
+	// Current replaces Schedules.Of as the source of the backup settings that the request leaves open, and of the rules that say
+	// what is currently kept. It is called with the turn held, and may be nil.
 	Current func(layout.VolumeID) *Schedule
 	// CheckRemoval may refuse the removal of a volume's schedule. It is called with the turn held, and may be nil.
 	CheckRemoval func(layout.VolumeID) error
@@ -250,7 +250,7 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 			cs.leave(x, c.Volumes)
 			return p.checkRemoval(c.Volumes)
 		}
-		e := cs.expiring(c, cs.Of, p.SpareFollowers)
+		e := cs.expiring(c, cs.current(p), p.SpareFollowers)
 		if len(e.lost) > 0 && !p.Delete {
 			return lossError(e.lost)
 		}
@@ -275,6 +275,14 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 		return nil
 	})
 	return expiring, err
+}
+
+// current returns the function that finds the schedules that a request replaces.
+func (cs *Schedules) current(p *ScheduleRequest) func(layout.VolumeID) *Schedule {
+	if p.Current != nil {
+		return p.Current
+	}
+	return cs.Of
 }
 
 func (p *ScheduleRequest) checkRemoval(volumes []layout.VolumeID) error {
@@ -415,7 +423,7 @@ func (cs *Schedules) take(ctx context.Context, c *Schedule, now time.Time) (unix
 	return all[0].Records[0].CreatedUnixMs, nil
 }
 
-// serve takes a schedule's snapshot and deletes its expired ones. A schedule that is not stored yet is only stored, and stays due.
+// serve takes a schedule's snapshot and deletes its expired ones. A schedule that is not stored yet is only stored.
 func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
 	cs.mu.RLock()
 	stored := cs.Stored(c.Volumes[0]) == c

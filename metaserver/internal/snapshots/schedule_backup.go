@@ -26,10 +26,7 @@ func (cs *Schedules) setBackup(c *Schedule, p *ScheduleRequest) (err error) {
 	case p.NoBackups || c.Every == 0:
 		return nil
 	}
-	of := cs.Of
-	if p.Current != nil {
-		of = p.Current
-	}
+	of := cs.current(p)
 	var current BackupPolicy
 	for _, id := range c.Volumes {
 		old := of(id)

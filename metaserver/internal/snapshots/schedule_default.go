@@ -29,7 +29,7 @@ type Followers interface {
 	// Begins returns the time after which the scheduled times of a schedule count, or the zero time if its first snapshot is due
 	// immediately.
 	Begins(c *Schedule) time.Time
-	// Store adds the schedule of a volume to x, before its first snapshot under those rules. The caller holds the turn.
+	// Store adds the schedule of a volume to x, before its first snapshot or in place of an outdated record. The caller holds the turn.
 	Store(x *metastore.Tx, id layout.VolumeID)
 }
 

@@ -90,7 +90,10 @@ func (cs *Schedules) dueLocked(c *Schedule) bool {
 	if f, failed := cs.mu.failed[c.ID]; failed && now.Sub(f.at).Abs() < scheduleRetry {
 		return false
 	}
-	return !cs.mu.running[c.ID] && !cs.Next(c, now).After(now) && cs.Paused(c) == ""
+	// An outdated record is replaced at once. That reports the end of its backups, and keeps the volume from returning to it.
+	stored := cs.Stored(c.Volumes[0])
+	outdated := stored != nil && stored != c
+	return !cs.mu.running[c.ID] && (outdated || !cs.Next(c, now).After(now)) && cs.Paused(c) == ""
 }
 
 // claim marks a schedule as running. It returns false if the schedule has changed or run since due returned it, or if too many run.
