@@ -1144,7 +1144,7 @@ type ListSchedulesReply struct {
 	// defaults_supported is always true. Clients of the previous release require it.
 	DefaultsSupported bool `protobuf:"varint,351,opt,name=defaults_supported,json=defaultsSupported,proto3" json:"defaults_supported,omitempty"`
 	// notes name the volumes whose schedule or backups end, or that change to another default schedule. Only SetSchedule
-	// with a selector sets them.
+	// sets them.
 	Notes         []string `protobuf:"bytes,790,rep,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -191,14 +191,24 @@ func (b *Backups) WillFollow(id layout.VolumeID, spec snapshots.ScheduleSpec) bo
 	return len(lost) == 0
 }
 
-// checkRemovable refuses to remove the schedule of a volume that follows a default schedule. The caller holds the turn.
-func (b *Backups) checkRemovable(id layout.VolumeID) error {
+// removingSchedule refuses to remove the schedule of a volume that follows a default schedule. From a volume's own schedule, the
+// default schedule takes over if that loses nothing. A later lookup would count even the oldest snapshot as a loss, which any rules
+// are about to delete. The caller holds the turn.
+func (b *Backups) removingSchedule(x *metastore.Tx, id layout.VolumeID) error {
+	schedules := b.o.Catalog.Snapshots.Schedules
 	v := b.o.Catalog.Volumes.Record(id)
-	if !b.o.Catalog.Snapshots.Schedules.Of(id).Follows() || defaultOf(b.defaults.all, v) == nil {
-		return nil
+	d, last := defaultOf(b.defaults.all, v), b.current(v)
+	switch {
+	case d == nil || last == nil:
+	case last.Follows():
+		return apierr.New(apierr.Precondition, "volume %s has no schedule of its own, but follows a default schedule: "+
+			"exempt it with a label (ashlar volume label %[1]s %s=%s)", v.Name, labels.DefaultSchedule, labels.Off)
+	case b.mayFollow(v) && b.repositoryObstacle(d, nil) == (gap{}):
+		if next := schedules.Follower(d.template, id, last); b.lossObstacle(v, d, next, last) == (gap{}) {
+			schedules.PutFollower(x, id, next)
+		}
 	}
-	return apierr.New(apierr.Precondition, "volume %s has no schedule of its own, but follows a default schedule: "+
-		"exempt it with a label (ashlar volume label %[1]s %s=%s)", v.Name, labels.DefaultSchedule, labels.Off)
+	return nil
 }
 
 // DefaultRequest sets a default schedule or, without an interval, removes it.

@@ -93,7 +93,12 @@ func (b *Backups) stored(id layout.VolumeID) *snapshots.Schedule {
 // governed reports whether default schedules decide on a volume's schedule at present.
 func (b *Backups) governed(v *catalog.VolumeRecord) bool {
 	c := b.stored(v.ID)
-	return (c == nil || c.Follows()) && !b.o.Catalog.Rests(v) && !v.Clone.Preparing() && !b.defaults.reserved(v.ID)
+	return (c == nil || c.Follows()) && b.mayFollow(v)
+}
+
+// mayFollow reports whether a volume would be governed without a schedule of its own.
+func (b *Backups) mayFollow(v *catalog.VolumeRecord) bool {
+	return !b.o.Catalog.Rests(v) && !v.Clone.Preparing() && !b.defaults.reserved(v.ID)
 }
 
 // current returns the schedule of a volume without the cache, for a decision that is stored.

@@ -77,6 +77,25 @@ func (n volumeNotes) texts() (out []string) {
 	return out
 }
 
+// BlockedNotes names those of the volumes that have no schedule because their default schedule is blocked. Like scheduleNote, it
+// names no selector.
+func (b *Backups) BlockedNotes(volumes []string) []string {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	notes := volumeNotes{}
+	const statement = "These volumes have no schedule now, because their default schedule is blocked (see ashlar volume snapshot default-schedule)"
+	for _, name := range volumes {
+		v, err := b.o.Catalog.Volumes.Named(name)
+		if err != nil {
+			continue
+		}
+		if c := b.lookup(v); c.schedule == nil && c.obstacle != (gap{}) {
+			notes[statement] = append(notes[statement], v.Name)
+		}
+	}
+	return notes.texts()
+}
+
 // MoveNote says what becomes of a volume's schedule in a pool. It returns "" if the move does not matter.
 func (b *Backups) MoveNote(name, pool string) string {
 	return b.scheduleNote(name, "In pool "+pool, func(v *catalog.VolumeRecord) { v.Pool = pool })

@@ -85,6 +85,32 @@ func TestLossIsCheckedWithoutCache(t *testing.T) {
 	})
 }
 
+// A default schedule takes over from a volume's own if it deletes only what that would have deleted.
+func TestDefaultTakesOverFromOwnSchedule(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		group := []string{"db", "log"}
+		must(r.schedule(&snapshots.ScheduleRequest{Volumes: group, Every: time.Hour, Keep: "2", Repository: repo}, false))(t)
+		r.backUpHourly("db", 2)
+		r.settle()
+		must(r.SetDefault(r.ctx, hourlyDefault("", "2")))(t)
+		must(r.SetDefault(r.ctx, hourlyDefault("short", "1")))(t)
+		r.label("log", "short")
+
+		must(r.schedule(&snapshots.ScheduleRequest{Volumes: group}, false))(t)
+		r.failover()
+		r.wantKeep("db", "2")
+		r.wantKeep("log", "")
+		r.wantBlocked("log")
+		r.pass(time.Hour)
+		r.await("another backup", func() bool { return len(r.ids("db", false)) == 3 })
+		if n := len(r.snapshots("log")); n != 2 {
+			t.Errorf("log has %d snapshots", n)
+		}
+	})
+}
+
 // The end of an obstacle can end a volume's backups. That is reported at once, and not with the next snapshot.
 func TestEndOfObstacleIsReported(t *testing.T) {
 	t.Parallel()

@@ -192,7 +192,7 @@ func (b *Backups) setSchedule(
 		}
 	}
 
-	p.CheckRemoval = b.checkRemovable
+	p.Removing = b.removingSchedule
 	p.CheckBackups = func(c *snapshots.Schedule) (err error) {
 		if _, err := find(c.Backup.Repository); err != nil {
 			return err

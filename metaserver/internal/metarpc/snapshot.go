@@ -191,6 +191,7 @@ func (a *adminServer) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequ
 	}
 	clusterview.AddDefaults(out, slices.DeleteFunc(termOf(ctx).VolumeBackups.ListDefaults(), unrelated))
 	out.Expiring, out.ExpiringBackups = expiring, expiringBackups
+	out.Notes = termOf(ctx).VolumeBackups.BlockedNotes(p.Volumes)
 	return out, nil
 }
 

@@ -99,8 +99,9 @@ type ScheduleRequest struct {
 	// Current replaces Schedules.Of as the source of the backup settings that the request leaves open, and of the rules that say
 	// what is currently kept. It is called with the turn held, and may be nil.
 	Current func(layout.VolumeID) *Schedule
-	// CheckRemoval may refuse the removal of a volume's schedule. It is called with the turn held, and may be nil.
-	CheckRemoval func(layout.VolumeID) error
+	// Removing may refuse the removal of a volume's schedule, or add to a transaction that follows the removal. It is called with
+	// the turn held, and may be nil.
+	Removing func(*metastore.Tx, layout.VolumeID) error
 	// SpareFollowers keeps the snapshots that the new schedule would cost a volume that follows a default schedule. They
 	// become like manual ones.
 	SpareFollowers bool
@@ -248,7 +249,7 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 		}
 		if c.Every == 0 {
 			cs.leave(x, c.Volumes)
-			return p.checkRemoval(c.Volumes)
+			return p.removing(x, c.Volumes)
 		}
 		e := cs.expiring(c, cs.current(p), p.SpareFollowers)
 		if len(e.lost) > 0 && !p.Delete {
@@ -285,12 +286,13 @@ func (cs *Schedules) current(p *ScheduleRequest) func(layout.VolumeID) *Schedule
 	return cs.Of
 }
 
-func (p *ScheduleRequest) checkRemoval(volumes []layout.VolumeID) error {
-	if p.CheckRemoval == nil {
+func (p *ScheduleRequest) removing(x *metastore.Tx, volumes []layout.VolumeID) error {
+	if p.Removing == nil {
 		return nil
 	}
 	for _, id := range volumes {
-		if err := p.CheckRemoval(id); err != nil {
+		x = x.Then()
+		if err := p.Removing(x, id); err != nil {
 			return err
 		}
 	}
