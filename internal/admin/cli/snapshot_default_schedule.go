@@ -128,6 +128,9 @@ func (f *defaultScheduleFlags) set(ctx context.Context, inv *invocation) error {
 	for _, note := range r.GetNotes() {
 		inv.noteSchedule(note)
 	}
+	if f.off { // an empty list could not say whether anything has changed
+		r.Defaults = []*metav1.Schedule{{Selector: f.q.GetSelector()}}
+	}
 	if !f.off || inv.JSON {
 		return printDefaultSchedules(inv, r)
 	}

@@ -140,7 +140,13 @@ func removeSchedule(ctx context.Context, inv *invocation, q *metav1.SetScheduleR
 	if err != nil {
 		return err
 	}
+	for _, note := range r.GetNotes() {
+		inv.noteSchedule(note)
+	}
 	if inv.JSON {
+		if len(r.GetSchedules()) == 0 { // an empty list could not say whether anything has changed
+			r.Schedules = []*metav1.Schedule{{Volumes: q.GetVolumes()}}
+		}
 		return printSchedules(inv, r)
 	}
 	result := "no schedule takes snapshots of %s any more; the snapshots stay\n"
@@ -192,8 +198,10 @@ func setSchedule(ctx context.Context, inv *invocation, q *metav1.SetScheduleRequ
 	if err != nil {
 		return err
 	}
-	for _, old := range before.GetSchedules() {
-		noteReplaced(inv, old, q.GetVolumes())
+	if changed, known := inv.outcome(); changed || !known {
+		for _, old := range before.GetSchedules() {
+			noteReplaced(inv, old, q.GetVolumes())
+		}
 	}
 	noteExpiring(inv, r)
 	return printSchedules(inv, r)
