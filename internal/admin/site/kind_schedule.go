@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	_ "time/tzdata" // a zone is valid if the metaservers know it, whatever this machine has installed
@@ -95,18 +96,37 @@ var defaultSchedules = &kind{
 
 // parseSelector is the inverse of adminapi.SelectorText.
 func parseSelector(text string) (*metav1.VolumeSelector, error) {
-	switch text {
-	case adminapi.SelectorText(nil):
+	if text == adminapi.SelectorText(nil) {
 		return &metav1.VolumeSelector{}, nil
-	case "all", "":
-		return nil, errors.New(`to select all volumes, write "all volumes"`)
 	}
 	if pool, ok := strings.CutPrefix(text, "pool "); ok {
 		return &metav1.VolumeSelector{Pool: pool}, nil
 	}
-	text, pool, _ := strings.Cut(text, " in pool ")
-	terms, err := labels.ParseSelector(text)
+	selector, pool, err := cutPool(text)
+	if err != nil {
+		return nil, err
+	}
+	terms, err := labels.ParseSelector(selector)
 	return &metav1.VolumeSelector{Labels: terms.String(), Pool: pool}, err
+}
+
+// cutPool splits SELECTOR or SELECTOR in pool NAME. The selector may be in double quotes.
+func cutPool(text string) (selector, pool string, err error) {
+	const inPool = " in pool "
+	quoted, err := strconv.QuotedPrefix(text)
+	if err != nil || quoted[0] != '"' {
+		selector, pool, _ = strings.Cut(text, inPool)
+		if selector == "all" || selector == "" {
+			return "", "", errors.New(`to select all volumes, write "all volumes" or "pool NAME"; for a label named all, write '"all"'`)
+		}
+		return selector, pool, nil
+	}
+	pool, ok := strings.CutPrefix(text[len(quoted):], inPool)
+	if !ok && pool != "" {
+		return "", "", fmt.Errorf(`expected "in pool NAME" or nothing after %s`, quoted)
+	}
+	selector, err = strconv.Unquote(quoted)
+	return selector, pool, err
 }
 
 func (o *object) selector() *metav1.VolumeSelector {

@@ -101,7 +101,7 @@ func Plan(ctx context.Context, c *Cluster, f *File, prune bool) ([]*Change, erro
 	}
 	p.children(f.root, &c.state)
 	slices.Reverse(p.last)
-	return slices.Concat(p.first, p.changes, p.last), p.err()
+	return slices.Concat(p.first, exceptionsFirst(p.changes), p.last), p.err()
 }
 
 // children compares the sections that want has. have may be nil.

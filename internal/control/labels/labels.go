@@ -6,6 +6,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -151,8 +152,12 @@ func (s Selector) String() string { return strings.Join(s.texts(), ",") }
 // Len returns the number of different terms.
 func (s Selector) Len() int { return len(s.texts()) }
 
-// Describe names the volumes that match a selector and are in a pool. Both may be empty.
+// Describe names the volumes that match a selector and are in a pool. Both may be empty. The selector is in quotes if it
+// could be taken for the other words.
 func Describe(selector, pool string) string {
+	if selector == "all" || selector == "pool" || strings.Contains(selector, " in pool") {
+		selector = strconv.Quote(selector)
+	}
 	switch {
 	case selector != "" && pool != "":
 		return selector + " in pool " + pool
