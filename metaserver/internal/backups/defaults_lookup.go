@@ -135,6 +135,8 @@ type cachedChoice struct {
 type causes struct {
 	repository         gap
 	snapshots, backups int
+	// minute is set for a blocked volume, because a loss also depends on the time of the next snapshot.
+	minute int64
 }
 
 func (b *Backups) causesOf(c cachedChoice) causes {
@@ -142,7 +144,11 @@ func (b *Backups) causesOf(c cachedChoice) causes {
 		return causes{}
 	}
 	chain := b.list(c.selected.Repository).chains[Family(c.volume)]
-	return causes{b.repositoryObstacle(c.selected, c.stored), len(b.o.Catalog.Snapshots.Records(c.volume.ID)), len(chain)}
+	out := causes{repository: b.repositoryObstacle(c.selected, c.stored), snapshots: len(b.o.Catalog.Snapshots.Records(c.volume.ID)), backups: len(chain)}
+	if c.obstacle != (gap{}) {
+		out.minute = (b.o.Now().Unix() + int64(c.volume.ID%60)) / 60 // the volumes take turns
+	}
+	return out
 }
 
 // lookup returns the schedule of a volume. No default schedule selects one that is not governed.

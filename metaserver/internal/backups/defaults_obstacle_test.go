@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/labels"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -108,6 +109,26 @@ func TestDefaultTakesOverFromOwnSchedule(t *testing.T) {
 		if n := len(r.snapshots("log")); n != 2 {
 			t.Errorf("log has %d snapshots", n)
 		}
+	})
+}
+
+// A snapshot that the next one would displace is an obstacle only until its period ends. No record changes then.
+func TestTimeEndsObstacle(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		must(r.SetDefault(r.ctx, hourlyDefault("", "7d")))(t)
+		r.backUpHourly("db", 1)
+		r.settle()
+		must(r.cat.Volumes.Label(r.ctx, "db", map[string]string{labels.DefaultSchedule: labels.Off}, nil))(t)
+		must(r.cat.Volumes.Label(r.ctx, "db", nil, []string{labels.DefaultSchedule}))(t)
+		r.wantBlocked("db")
+		r.pass(time.Hour)
+		r.wantBlocked("db")
+
+		r.pass(24 * time.Hour)
+		r.wantKeep("db", "7d")
+		r.await("another backup", func() bool { return len(r.ids("db", false)) == 2 })
 	})
 }
 
