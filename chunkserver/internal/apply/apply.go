@@ -168,7 +168,7 @@ func (a *Applier) do(t *task) {
 			t.frozen(nil)
 			return
 		}
-		t.frozen(c.data.Store().Freeze(c.state.Marshal()))
+		t.frozen(c.data.Store().Freeze(c.state.Checkpoint()))
 	case taskOwn:
 		err := sched.ErrStopped
 		if !c.dead.Load() {

@@ -1,6 +1,7 @@
 package copyset
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -57,8 +58,22 @@ var errBlob = errors.New("copyset: malformed state")
 //	if the version has blobSalvaged: number of the salvage:v term:v closed:1
 //	if it has blobPair: active:1 number of the takeover:v alone since:v token:v
 //	CRC32C:4, little endian, of all bytes before it
-func (s *State) Marshal() []byte {
-	b := encoder{}
+func (s *State) Marshal() []byte { return s.encode().b }
+
+// Checkpoint is Marshal for the block store, which keeps the encoding in memory until the next checkpoint. The state's
+// descriptions then refer to the result instead of taking the same memory again, so it must never be modified.
+func (s *State) Checkpoint() []byte {
+	e := s.encode()
+	blob := bytes.Clone(e.b) // without spare capacity
+	for _, d := range e.descriptions {
+		end := d.offset + len(d.of.data)
+		d.of.data = blob[d.offset:end:end]
+	}
+	return blob
+}
+
+func (s *State) encode() encoder {
+	b := encoder{b: make([]byte, 0, s.Size())}
 	version := versionFor(s.volumes)
 	b.byte(version)
 	b.u(s.index, s.term)
@@ -83,7 +98,7 @@ func (s *State) Marshal() []byte {
 			b.move(v)
 		}
 		if version >= blobDescriptions {
-			b.description(v.description)
+			b.description(&v.description)
 		}
 	}
 	if s.salvaged.Number != 0 {
@@ -94,7 +109,8 @@ func (s *State) Marshal() []byte {
 		b.b[0] |= blobPair
 		b.pair(t)
 	}
-	return binary.LittleEndian.AppendUint32(b.b, layout.CRC(b.b))
+	b.b = binary.LittleEndian.AppendUint32(b.b, layout.CRC(b.b))
+	return b
 }
 
 // versionFor returns the lowest version of the encoding that the volumes fit in.
@@ -173,8 +189,8 @@ func (ini *initiator) marshal(b *encoder) {
 	}
 }
 
-// Unmarshal parses the output of Marshal. It does not retain b. It returns ErrVersion if a newer release wrote the
-// state.
+// Unmarshal parses the output of Marshal. The state's descriptions refer to b, which must never be modified afterwards. It
+// returns ErrVersion if a newer release wrote the state.
 func Unmarshal(b []byte) (*State, error) {
 	if len(b) > 0 && (b[0]&^blobFlags < blobVersion || b[0]&^blobFlags > blobFills) {
 		return nil, fmt.Errorf("%w: state %d", ErrVersion, b[0])
@@ -193,7 +209,7 @@ func Unmarshal(b []byte) (*State, error) {
 		v.access = layout.AccessGeneration(d.u())
 		for range d.count(6) {
 			ini := layout.InitiatorID(d.u())
-			v.initiators[ini] = d.initiator()
+			v.add(ini, d.initiator())
 			s.pairs++
 		}
 		if version >= blobExchanges {
@@ -269,7 +285,10 @@ func (d *decoder) initiator() *initiator {
 	return ini
 }
 
-type encoder struct{ b []byte }
+type encoder struct {
+	b            []byte
+	descriptions []encodedDescription
+}
 
 func (e *encoder) byte(v byte) { e.b = append(e.b, v) }
 

@@ -3,6 +3,7 @@ package copyset
 import (
 	"bytes"
 	"errors"
+	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -49,10 +50,17 @@ func (s *State) setDescription(v *volume, d description) {
 	v.description = d
 }
 
-func (e *encoder) description(d description) {
+// encodedDescription says where an encoding has the data of a description.
+type encodedDescription struct {
+	of     *description
+	offset int
+}
+
+func (e *encoder) description(d *description) {
 	e.u(uint64(len(d.data)))
 	if len(d.data) > 0 {
 		e.u(uint64(d.fence.Epoch), uint64(d.fence.Generation))
+		e.descriptions = append(e.descriptions, encodedDescription{d, len(e.b)})
 		e.b = append(e.b, d.data...)
 	}
 }
@@ -63,5 +71,5 @@ func (d *decoder) description() description {
 		return description{}
 	}
 	fence := layout.Fence{Epoch: layout.Epoch(d.u()), Generation: layout.Generation(d.u())}
-	return description{fence, bytes.Clone(d.bytes(int(n)))}
+	return description{fence, slices.Clip(d.bytes(int(n)))}
 }

@@ -78,6 +78,14 @@ type volume struct {
 	description description
 }
 
+// add adds an initiator. Most copysets of a large, empty volume never see one, and so need no map.
+func (v *volume) add(id layout.InitiatorID, ini *initiator) {
+	if v.initiators == nil {
+		v.initiators = map[layout.InitiatorID]*initiator{}
+	}
+	v.initiators[id] = ini
+}
+
 type initiator struct {
 	fence layout.Fence
 	win   window
@@ -279,7 +287,7 @@ func (s *State) raise(c *Command) (*volume, *initiator) {
 	ini := vol.initiators[c.Initiator]
 	if ini == nil {
 		ini = &initiator{}
-		vol.initiators[c.Initiator] = ini
+		vol.add(c.Initiator, ini)
 		s.pairs++
 		s.stale[id] = struct{}{}
 	}
@@ -298,7 +306,7 @@ func (s *State) raise(c *Command) (*volume, *initiator) {
 func (s *State) volume(id layout.VolumeID) *volume {
 	v := s.volumes[id]
 	if v == nil {
-		v = &volume{initiators: map[layout.InitiatorID]*initiator{}}
+		v = &volume{}
 		s.volumes[id] = v
 		s.bytes += volumeBytes
 		s.stale[id] = struct{}{}

@@ -92,7 +92,9 @@ func (s *State) View() *View {
 
 func (v *volume) view() *volumeView {
 	vv := &volumeView{access: v.access, deleted: v.deleted, sealed: v.sealed(), rebased: v.cuts.rebased, unfilled: v.cuts.base.Unfilled()}
-	vv.fences = make(map[layout.InitiatorID]layout.Fence, len(v.initiators))
+	if len(v.initiators) > 0 {
+		vv.fences = make(map[layout.InitiatorID]layout.Fence, len(v.initiators))
+	}
 	for id, ini := range v.initiators {
 		vv.fences[id] = ini.fence
 	}
