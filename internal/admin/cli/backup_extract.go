@@ -136,7 +136,7 @@ func (x *extractor) copy(ctx context.Context, to exportSink) error {
 	err := showProgress(ctx, x.inv, &p, x.backup.DataBytes, func(ctx context.Context) error {
 		spec := repository.ReadSpec{Backup: x.backup.Ref, Deleted: x.deleted, From: x.out.ResumedBytes}
 		spec.Lost = func(l repository.Loss) error { return x.lose(to, l) }
-		return x.repo.Read(ctx, spec, &p, to.put)
+		return x.repo.Read(ctx, spec, &p, func(offset int64, data []byte) error { return to.put(offset, data, nil) })
 	})
 	x.out.TransferredBytes = p.Transferred.Load()
 	if err != nil {
@@ -213,7 +213,7 @@ type deviceSink struct {
 	at, size int64
 }
 
-func (d *deviceSink) put(offset int64, data []byte) error {
+func (d *deviceSink) put(offset int64, data []byte, _ []uint32) error {
 	for d.at < offset {
 		if err := context.Cause(d.ctx); err != nil {
 			return err
@@ -234,7 +234,7 @@ func (d *deviceSink) put(offset int64, data []byte) error {
 }
 
 func (d *deviceSink) end() error {
-	if err := d.put(d.size, nil); err != nil {
+	if err := d.put(d.size, nil, nil); err != nil {
 		return err
 	}
 	return d.f.Sync()

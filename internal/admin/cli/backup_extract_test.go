@@ -170,7 +170,7 @@ func TestDeviceSinkOverwrites(t *testing.T) {
 	clear(want[:sink.size])
 	for _, offset := range []int64{4096, 2<<20 + 4096} {
 		copy(want[offset:], "data")
-		s.check(sink.put(offset, want[offset:offset+4096]))
+		s.check(sink.put(offset, want[offset:offset+4096], nil))
 	}
 	s.check(sink.end())
 	s.check(f.Close())

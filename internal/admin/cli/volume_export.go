@@ -54,8 +54,9 @@ type exportOut struct {
 
 // exportSink receives the data of an export, in order.
 type exportSink interface {
-	// put writes data at offset. The gap since the previous write reads as zeroes.
-	put(offset int64, data []byte) error
+	// put writes data at offset. The gap since the previous write reads as zeroes. crcs is nil, or has the verified
+	// checksums of the whole blocks.
+	put(offset int64, data []byte, crcs []uint32) error
 	// end is called after the last put.
 	end() error
 }
@@ -149,11 +150,12 @@ func (x *exporter) toFile(ctx context.Context, force bool) error {
 	return err
 }
 
-// exportRead is one read call. Once done is closed, data or err holds the result.
+// exportRead is one read call. Once done is closed, data and crcs, or err, hold the result.
 type exportRead struct {
 	ranges []changedRange
 	done   chan struct{}
 	data   []byte
+	crcs   []uint32
 	err    error
 	// buffer is memory for data.
 	buffer []byte
@@ -269,7 +271,7 @@ func (x *exporter) fetch(ctx context.Context, r *exportRead) error {
 	if len(data) != want*layout.BlockSize || len(crcs) != want || layout.VerifyBlocks(data, crcs) >= 0 {
 		return fmt.Errorf("the data after offset %d was corrupted in transit: it does not match the stored checksums", r.ranges[0].offset)
 	}
-	r.data = data
+	r.data, r.crcs = data, crcs
 	return nil
 }
 
@@ -283,10 +285,11 @@ func (x *exporter) store(reads <-chan *exportRead, to exportSink) error {
 			return r.err
 		}
 		for _, c := range r.ranges { // only the last range of a snapshot can end within a block
-			if err := to.put(c.offset, r.data[:c.length]); err != nil {
+			blocks := c.length / layout.BlockSize
+			if err := to.put(c.offset, r.data[:c.length], r.crcs[:blocks]); err != nil {
 				return err
 			}
-			r.data = r.data[c.length:]
+			r.data, r.crcs = r.data[c.length:], r.crcs[blocks:]
 			x.out.ReadBytes += c.length
 		}
 		x.buffers <- r.buffer
@@ -309,7 +312,7 @@ type streamSink struct {
 
 var zeroes = make([]byte, 1<<20)
 
-func (s *streamSink) put(offset int64, data []byte) error {
+func (s *streamSink) put(offset int64, data []byte, _ []uint32) error {
 	if offset < s.at {
 		return rangeOrderError(offset, s.at)
 	}
@@ -325,7 +328,7 @@ func (s *streamSink) put(offset int64, data []byte) error {
 	return err
 }
 
-func (s *streamSink) end() error { return s.put(s.size, nil) }
+func (s *streamSink) end() error { return s.put(s.size, nil, nil) }
 
 // noteImport prints the command that imports the export as the same disk. A raw image records neither its format nor its block size.
 func (x *exporter) noteImport(ctx context.Context) {

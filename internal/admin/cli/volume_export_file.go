@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -38,17 +39,24 @@ type checkpoint struct {
 	Sum uint32 `json:"sum"`
 }
 
-// add adds a block to the sum unless it is all zeroes, and reports whether it did.
-func (m *checkpoint) add(offset int64, block []byte) (data bool) {
-	if bytes.Equal(block, zeroes[:len(block)]) {
-		return false
+// add adds the non-zero blocks of data to the sum. It computes the checksums that crcs lacks.
+func (m *checkpoint) add(offset int64, data []byte, crcs []uint32) {
+	crcs = layout.AppendCRCs(slices.Clip(crcs), data, len(crcs)*layout.BlockSize)
+	if rest := data[len(crcs)*layout.BlockSize:]; len(rest) > 0 {
+		crcs = append(crcs, layout.CRC(rest))
 	}
-	var entry [12]byte
-	binary.LittleEndian.PutUint64(entry[:], uint64(offset))
-	binary.LittleEndian.PutUint32(entry[8:], layout.CRC(block))
-	m.Sum = crc32.Update(m.Sum, crc32.MakeTable(crc32.Castagnoli), entry[:])
-	return true
+	entries := make([]byte, 0, 12*len(crcs))
+	for i, crc := range crcs {
+		at := i * layout.BlockSize
+		if !allZeroes(data[at:min(at+layout.BlockSize, len(data))]) {
+			entries = binary.LittleEndian.AppendUint64(entries, uint64(offset)+uint64(at))
+			entries = binary.LittleEndian.AppendUint32(entries, crc)
+		}
+	}
+	m.Sum = crc32.Update(m.Sum, crc32.MakeTable(crc32.Castagnoli), entries)
 }
+
+func allZeroes(block []byte) bool { return bytes.Equal(block, zeroes[:len(block)]) }
 
 // partFile is the exportSink that writes FILE.part, the file of an incomplete export.
 type partFile struct {
@@ -149,9 +157,7 @@ func (p *partFile) resume(ctx context.Context) error {
 		if _, err := p.f.ReadAt(b, at); err != nil {
 			return fmt.Errorf("cannot be read (%w)", err)
 		}
-		for i := 0; i < len(b); i += layout.BlockSize {
-			is.add(at+int64(i), b[i:min(i+layout.BlockSize, len(b))])
-		}
+		is.add(at, b, nil)
 		at += int64(len(b))
 	}
 	is.Done = was.Done
@@ -163,16 +169,15 @@ func (p *partFile) resume(ctx context.Context) error {
 }
 
 // put writes the non-zero blocks.
-func (p *partFile) put(offset int64, data []byte) error {
+func (p *partFile) put(offset int64, data []byte, crcs []uint32) error {
 	if offset < p.mark.Done {
 		return rangeOrderError(offset, p.mark.Done)
 	}
-	next := p.mark
 	from := 0
 	for i := 0; i < len(data); i += layout.BlockSize {
 		end := min(i+layout.BlockSize, len(data))
 		stop := end
-		if !next.add(offset+int64(i), data[i:end]) {
+		if allZeroes(data[i:end]) {
 			stop = i
 		} else if end < len(data) {
 			continue
@@ -185,8 +190,8 @@ func (p *partFile) put(offset int64, data []byte) error {
 	if len(data) >= writeBehindMin { // the disk then works during the export, and not only during each sync, which reports any error
 		_ = unix.SyncFileRange(int(p.f.Fd()), offset, int64(len(data)), unix.SYNC_FILE_RANGE_WRITE)
 	}
-	next.Done = offset + int64(len(data))
-	p.mark = next
+	p.mark.add(offset, data, crcs)
+	p.mark.Done = offset + int64(len(data))
 	p.unsaved += int64(len(data))
 	if p.unsaved < checkpointEvery {
 		return nil

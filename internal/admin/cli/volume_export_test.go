@@ -277,9 +277,9 @@ func checkDisorder(t *testing.T, c exportSource) {
 			t.Errorf("%s: %v are left", name, left)
 		}
 	}
-	wantFailure(t, (&streamSink{w: io.Discard, at: 2 * exportBlock}).put(exportBlock, zeroes[:exportBlock]), "out of order")
+	wantFailure(t, (&streamSink{w: io.Discard, at: 2 * exportBlock}).put(exportBlock, zeroes[:exportBlock], nil), "out of order")
 	wantFailure(t, (&streamSink{w: io.Discard, at: 2 * exportBlock, size: exportBlock}).end(), "out of order")
-	wantFailure(t, (&partFile{mark: checkpoint{Done: 2 * exportBlock}}).put(exportBlock, zeroes[:exportBlock]), "out of order")
+	wantFailure(t, (&partFile{mark: checkpoint{Done: 2 * exportBlock}}).put(exportBlock, zeroes[:exportBlock], nil), "out of order")
 }
 
 func checkLink(t *testing.T, c exportSource) {
