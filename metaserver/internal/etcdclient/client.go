@@ -1,6 +1,7 @@
 package etcdclient
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -81,8 +82,25 @@ func (m *Client) connect(o *Options, endpoints ...string) (*clientv3.Client, err
 	})
 }
 
-// Balanced returns a client that spreads its calls over the members. It is for maintenance, which can tolerate delays.
-func (m *Client) Balanced() *clientv3.Client { return m.whole }
+// Balanced is a client that spreads its calls over the members. It is for maintenance, which can tolerate delays.
+type Balanced struct {
+	*clientv3.Client
+	of *Client
+}
+
+// Balanced returns the Balanced client.
+func (m *Client) Balanced() Balanced { return Balanced{m.whole, m} }
+
+// Status asks one of the cluster's own members over its open connection, which saves a TLS handshake for each poll. Any
+// other gets a new connection, which finds out whether it has a certificate by now, or still accepts this machine's.
+func (b Balanced) Status(ctx context.Context, endpoint string) (*clientv3.StatusResponse, error) {
+	c := b.of.At(endpoint)
+	machine, known := b.of.machines.Load(endpoint)
+	if own := b.of.Builtin() || known && machine != ""; c == nil || !own {
+		return b.Client.Status(ctx, endpoint)
+	}
+	return clientv3.NewMaintenanceFromMaintenanceClient(clientv3.RetryMaintenanceClient(c, c.ActiveConnection()), c).Status(ctx, endpoint)
+}
 
 // Of returns a Client that wraps one or more etcd clients. Close closes them.
 func Of(clients ...*clientv3.Client) *Client {
