@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"net"
 	"regexp"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -119,7 +120,7 @@ const defaultNotifyAfter = 30 * time.Second
 // auditBytesMin is the minimum of AuditMaxBytes.
 const auditBytesMin = 64 << 10
 
-var clusterForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._\-]{0,62}$`)
+var clusterForm = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._\-]{0,62}$`) })
 
 // Validate returns an error that names the key of the first invalid value.
 func (c *Config) Validate() error {
@@ -144,7 +145,7 @@ func (c *Config) Validate() error {
 		return configs.Errorf("loopback-backup-admin", "it is only for a trial cluster on one machine, but listen %q is not a loopback address", c.Listen)
 	case len(c.Etcd) == 0:
 		return configs.Errorf("etcd", "the address of at least one etcd member is required")
-	case !clusterForm.MatchString(c.Cluster):
+	case !clusterForm().MatchString(c.Cluster):
 		return configs.Errorf("cluster", "%q is not a name of at most 63 letters, digits, '.', '_' and '-'", c.Cluster)
 	case c.Lease < 2*time.Second || c.Lease > time.Minute || c.Lease%time.Second != 0:
 		return configs.Errorf("lease", "%v is not a whole number of seconds from 2s to 60s", c.Lease)

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 )
 
@@ -24,7 +25,9 @@ type File struct {
 
 const timeForm = "20060102T150405Z"
 
-var nameForm = regexp.MustCompile(`^records-(\d{8}T\d{6}Z)-(\d{1,19})-(\d{1,19})-([0-9a-f]{16})\.gz$`)
+var nameForm = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^records-(\d{8}T\d{6}Z)-(\d{1,19})-(\d{1,19})-([0-9a-f]{16})\.gz$`)
+})
 
 // Name returns the file's name.
 func (f *File) Name() string {
@@ -33,7 +36,7 @@ func (f *File) Name() string {
 
 // parse parses a file name. ok is false if it is not the name of a copy.
 func parse(name string) (f File, ok bool) {
-	m := nameForm.FindStringSubmatch(name)
+	m := nameForm().FindStringSubmatch(name)
 	if m == nil {
 		return f, false
 	}

@@ -47,7 +47,7 @@ var laterIQN = regexp.MustCompile(`(?i).iqn\.\d{4}-\d\d\.`)
 // CheckInitiator refuses an iSCSI name with a mistake that copying or a spreadsheet has caused. It accepts readable names, and
 // any name that t already has. t may be nil.
 func CheckInitiator(name string, t *metav1.Target) error {
-	if !initiatorCell.MatchString(name) || FindHost(t, name) != nil {
+	if !initiatorCell().MatchString(name) || FindHost(t, name) != nil {
 		return nil
 	}
 	if utf8.RuneCountInString(name) > 2*iscsiname.Max { // too long to quote

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -29,9 +30,9 @@ type hostHeader struct {
 
 var (
 	// initiatorCell matches a cell with [NAME=]IQN, also if that has a mistake.
-	initiatorCell = regexp.MustCompile(`(?i)^([^=]*=)?[^\pL\pN]*(iqn|eui|naa)\pC*\.`)
+	initiatorCell = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)^([^=]*=)?[^\pL\pN]*(iqn|eui|naa)\pC*\.`) })
 	// readableCell matches a cell that can be a host's name. It needs a letter, unlike a row number or an IP address.
-	readableCell = regexp.MustCompile(`^[\w.\-]{0,63}[a-zA-Z][\w.\-]{0,63}$`)
+	readableCell = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[\w.\-]{0,63}[a-zA-Z][\w.\-]{0,63}$`) })
 	// initiatorKey matches the word that other programs write before an initiator name. It is not the name of a host.
 	initiatorKey = regexp.MustCompile(`(?i)^((\w+\.)?(iqn|name|(initiator|iscsi)[-_]?name|nodeaddress):?|initiator:|:)$`)
 	// initiatorTitle matches the title of a column of initiator names.
@@ -145,7 +146,7 @@ func withoutComment(text string) string {
 func separatorOf(lines []string) rune {
 	const separators = "\t;,"
 	isInitiator := func(cell string) bool {
-		return initiatorCell.MatchString(cell) && !strings.ContainsAny(cell, separators)
+		return initiatorCell().MatchString(cell) && !strings.ContainsAny(cell, separators)
 	}
 	for _, line := range slices.Backward(lines) {
 		line = withoutComment(strings.TrimPrefix(line, "#"))
@@ -200,7 +201,7 @@ func (r hostRow) filled() []string {
 }
 
 // initiatorColumn returns the index of the first cell with an initiator name, or -1.
-func (r hostRow) initiatorColumn() int { return slices.IndexFunc(r.cells, initiatorCell.MatchString) }
+func (r hostRow) initiatorColumn() int { return slices.IndexFunc(r.cells, initiatorCell().MatchString) }
 
 // asHeader takes the cells of a row for titles.
 func (r hostRow) asHeader() hostHeader {
@@ -225,7 +226,7 @@ func (r hostRow) host(header hostHeader, t *metav1.Target) (*metav1.Host, error)
 	column := r.initiatorColumn()
 	if column < 0 {
 		known := ParseHost(r.filled()[0]) // the metaserver resolves a readable name
-		if len(r.filled()) > 1 || header.columns > 0 || !readableCell.MatchString(known.GetInitiator()) {
+		if len(r.filled()) > 1 || header.columns > 0 || !readableCell().MatchString(known.GetInitiator()) {
 			return nil, errors.New("it has no initiator name, such as iqn.1998-01.com.vmware:esx01: write IQN or NAME=IQN")
 		}
 		return known, nil
@@ -235,7 +236,7 @@ func (r hostRow) host(header hostHeader, t *metav1.Target) (*metav1.Host, error)
 	for _, cell := range r.filled() {
 		switch {
 		case cell == r.cells[column] || initiatorKey.MatchString(cell):
-		case initiatorCell.MatchString(cell):
+		case initiatorCell().MatchString(cell):
 			return nil, fmt.Errorf("it has two iSCSI names, %.223q and %.223q: keep only the host's initiator name", r.cells[column], cell)
 		default:
 			others = append(others, strings.TrimSuffix(cell, ":")) // pdsh writes "HOST: OUTPUT"
@@ -269,7 +270,7 @@ func (r hostRow) hostName(header hostHeader, others []string) (string, error) {
 		return "", nil // such as "Name" above the initiator names
 	case inTable && aligned:
 		return r.cells[header.name], nil
-	case !inTable && len(others) == 1 && readableCell.MatchString(others[0]):
+	case !inTable && len(others) == 1 && readableCell().MatchString(others[0]):
 		return others[0], nil
 	}
 	return "", errors.New(`it is not clear what the host's name is: write NAME=IQN, or give the table a header with the columns ` +

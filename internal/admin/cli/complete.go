@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -296,7 +297,7 @@ func flagCompletion(with string) cobra.CompletionFunc {
 
 // completableName matches the names that are safe to offer. Hosts and daemons choose their own names, and a shell's
 // completion script may expand what it receives.
-var completableName = regexp.MustCompile(`^[\pL\pN_.:@/+\-]+$`)
+var completableName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[\pL\pN_.:@/+\-]+$`) })
 
 func completeNames(c *cobra.Command, l completer, args []string, begun string) ([]string, cobra.ShellCompDirective) {
 	client, err := dial(c)
@@ -317,7 +318,7 @@ func completeNames(c *cobra.Command, l completer, args []string, begun string) (
 	out := all[:0]
 	for _, n := range all {
 		name, description, described := strings.Cut(n, "\t")
-		if strings.HasPrefix(name, begun) && completableName.MatchString(name) {
+		if strings.HasPrefix(name, begun) && completableName().MatchString(name) {
 			if described {
 				name += "\t" + format.Escape(description)
 			}

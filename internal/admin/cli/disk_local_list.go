@@ -26,7 +26,7 @@ const listClusterTimeout = 3 * time.Second
 
 func completeDiskDirs(_ *cobra.Command, args []string, _ string) (dirs []string, _ cobra.ShellCompDirective) {
 	if cfg, err := machine.Load(machine.DefaultFile); err == nil && len(args) == 0 {
-		dirs = slices.DeleteFunc(setup.DiskDirs(cfg), func(dir string) bool { return !completableName.MatchString(dir) })
+		dirs = slices.DeleteFunc(setup.DiskDirs(cfg), func(dir string) bool { return !completableName().MatchString(dir) })
 	}
 	return dirs, cobra.ShellCompDirectiveNoFileComp
 }

@@ -6,6 +6,7 @@ import (
 	"go/token"
 	"reflect"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 )
@@ -16,15 +17,19 @@ import (
 // additional suffix Bytes. The tag `from:"Name"` names another field, and `from:"-"` none. A missing message gives a nil pointer,
 // and a missing list an empty one, so that JSON has [] and not null.
 //
-// A field without a source is a mistake, for which converter panics. Assign its result to a package variable, so that every test
-// finds that.
+// A field without a source is a mistake, for which the first conversion panics. Assign the result to a package variable, so that
+// TestEveryConverter finds that.
 func converter[From, To any]() func(From) To {
-	copyValue := copierOf(reflect.TypeFor[To](), reflect.TypeFor[From]())
+	copyValue := sync.OnceValue(func() copier { return copierOf(reflect.TypeFor[To](), reflect.TypeFor[From]()) })
+	lazyCopiers = append(lazyCopiers, copyValue)
 	return func(from From) (to To) {
-		copyValue(reflect.ValueOf(&to).Elem(), reflect.ValueOf(from))
+		copyValue()(reflect.ValueOf(&to).Elem(), reflect.ValueOf(from))
 		return to
 	}
 }
+
+// lazyCopiers has the copier of each converter. Building them all would slow down the start of every command.
+var lazyCopiers []func() copier
 
 // deriver is a struct that computes some of its fields. derive is called after the others are copied, with the same message.
 type deriver interface{ derive(proto.Message) }

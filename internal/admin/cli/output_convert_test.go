@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -36,10 +37,21 @@ func TestConverter(t *testing.T) {
 	}
 }
 
+// TestEveryConverter: each field of each JSON form has a source.
+func TestEveryConverter(t *testing.T) {
+	if len(lazyCopiers) < 10 {
+		t.Fatalf("only %d converters are known", len(lazyCopiers))
+	}
+	for _, build := range lazyCopiers {
+		build() // panics at a mistake
+	}
+}
+
 func TestConverterRefusesMistakes(t *testing.T) {
+	from := reflect.TypeFor[*metav1.Chunkserver]()
 	for want, build := range map[string]func(){
-		"has no field for": func() { converter[*metav1.Chunkserver, struct{ Colour string }]() },
-		"cannot convert":   func() { converter[*metav1.Chunkserver, struct{ ID uint32 }]() },
+		"has no field for": func() { copierOf(reflect.TypeFor[struct{ Colour string }](), from) },
+		"cannot convert":   func() { copierOf(reflect.TypeFor[struct{ ID uint32 }](), from) },
 	} {
 		t.Run(want, func(t *testing.T) {
 			defer func() {

@@ -310,7 +310,7 @@ type streamSink struct {
 	at, size int64
 }
 
-var zeroes = make([]byte, 1<<20)
+var zeroes [1 << 20]byte
 
 func (s *streamSink) put(offset int64, data []byte, _ []uint32) error {
 	if offset < s.at {

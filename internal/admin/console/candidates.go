@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
@@ -82,14 +83,16 @@ func proposeNames(all []*candidate) {
 
 var (
 	// ownPart matches the first label after the naming authority, without the number that ESXi 6 appends.
-	ownPart = regexp.MustCompile(`^iqn\.[^:]+:([a-z][a-z0-9_-]{0,62}?)(?:-[0-9a-f]{8})?(?:[.:]|$)`)
+	ownPart = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^iqn\.[^:]+:([a-z][a-z0-9_-]{0,62}?)(?:-[0-9a-f]{8})?(?:[.:]|$)`)
+	})
 	// noHostName matches the random names that Linux distributions generate, and that of a host without a name.
 	noHostName = regexp.MustCompile(`^([0-9a-f]{8,}|localhost)$`)
 )
 
 // hostNameIn returns the host name that ESXi, Windows and many administrators put into an initiator name, or "".
 func hostNameIn(initiator string) string {
-	m := ownPart.FindStringSubmatch(initiator)
+	m := ownPart().FindStringSubmatch(initiator)
 	if m == nil || noHostName.MatchString(m[1]) {
 		return ""
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"regexp"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -25,11 +26,11 @@ func (v *visit) cookie(secret string, life time.Duration) *http.Cookie {
 	return k
 }
 
-var secretForm = regexp.MustCompile(`^[0-9a-f]{1,128}$`)
+var secretForm = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9a-f]{1,128}$`) })
 
 // secret returns the token in the request's cookie, or "".
 func (v *visit) secret() string {
-	if k, err := v.r.Cookie(v.cookie("", 0).Name); err == nil && secretForm.MatchString(k.Value) {
+	if k, err := v.r.Cookie(v.cookie("", 0).Name); err == nil && secretForm().MatchString(k.Value) {
 		return k.Value
 	}
 	return ""

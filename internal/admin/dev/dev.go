@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -106,7 +107,7 @@ running after the terminal is closed.`,
 }
 
 // volumeNameForm matches the volume names that are valid as the suffix of a target name.
-var volumeNameForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,99}$`)
+var volumeNameForm = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,99}$`) })
 
 // complete checks the options and derives the other fields.
 func (o *options) complete() error {
@@ -134,7 +135,7 @@ func (o *options) completeVolume() error {
 	if !ok || name == "" {
 		return fmt.Errorf("--volume %q: expected NAME=SIZE, such as demo=4GiB", o.volume)
 	}
-	if !volumeNameForm.MatchString(name) {
+	if !volumeNameForm().MatchString(name) {
 		return fmt.Errorf("--volume %q: the target is named after the volume, so the name may contain only letters, digits, '.' and '-'", name)
 	}
 	n, err := format.ParseSize(text)

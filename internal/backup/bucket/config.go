@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"unicode"
 	"unicode/utf8"
 )
@@ -58,8 +59,8 @@ func Open(c Config) (Bucket, error) {
 
 var (
 	// Old buckets and some servers allow capitals and underscores.
-	bucketPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,254}$`)
-	regionPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,62}$`)
+	bucketPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,254}$`) })
+	regionPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,62}$`) })
 )
 
 // Validate checks c without any I/O. Its errors contain no secret.
@@ -70,7 +71,7 @@ func (c Config) Validate() error {
 	if _, _, err := splitURL(c.URL); err != nil {
 		return err
 	}
-	if c.Region != "" && !regionPattern.MatchString(c.Region) {
+	if c.Region != "" && !regionPattern().MatchString(c.Region) {
 		return fmt.Errorf("%q is not a region; an example is eu-central-1", c.Region)
 	}
 	if c.Addressing != "" && c.Addressing != AddressingPath && c.Addressing != AddressingVirtualHost {
@@ -136,7 +137,7 @@ func splitURL(s string) (bucket, prefix string, err error) {
 		return "", "", errors.New("the location must be s3://BUCKET/PREFIX or the absolute path of a directory")
 	}
 	bucket, prefix, _ = strings.Cut(rest, "/")
-	if !bucketPattern.MatchString(bucket) {
+	if !bucketPattern().MatchString(bucket) {
 		return "", "", errors.New("in s3://BUCKET/PREFIX, BUCKET must be a name of letters, digits, dots and hyphens; the server and the credentials are given separately")
 	}
 	prefix = strings.TrimRight(prefix, "/")

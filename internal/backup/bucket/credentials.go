@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"gopkg.in/ini.v1"
 
@@ -55,7 +56,7 @@ var (
 	// rawValue matches a line whose value the parser would end at a later quote of the same kind, in any line.
 	rawValue = regexp.MustCompile(`^[^#;=:]*[=:]\s*(\x60|""")`)
 	// strayText matches a value of which the parser has not removed a quotation mark or a comment.
-	strayText = regexp.MustCompile(`^["'\p{Pi}„]|\pC| [#;] `)
+	strayText = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^["'\p{Pi}„]|\pC| [#;] `) })
 	// namePadding matches what differs between the spellings of a name, once that is in lower case.
 	namePadding = regexp.MustCompile(`^\x{feff}?\s*(export\s+|set\s+)?(aws|minio)?_?(s3)?|[-_.\s]`)
 )
@@ -195,9 +196,9 @@ func (p profiles) choose(profile string) (Credentials, error) {
 		return Credentials{}, errors.New("the file has an access key, but no secret (AWS_SECRET_ACCESS_KEY)")
 	case len(values[fieldID]) > 1 || len(values[fieldSecret]) > 1:
 		return Credentials{}, errors.New("the file has several access keys or secrets; keep only one of each")
-	case strayText.MatchString(values[fieldID][0]) || strings.Contains(values[fieldID][0], " "):
+	case strayText().MatchString(values[fieldID][0]) || strings.Contains(values[fieldID][0], " "):
 		return Credentials{}, errors.New("the access key in the file contains a space, a quote or a control character")
-	case strayText.MatchString(values[fieldSecret][0]):
+	case strayText().MatchString(values[fieldSecret][0]):
 		return Credentials{}, errors.New("the secret in the file has a stray quote, a comment or a control character: remove it")
 	case strings.HasPrefix(values[fieldSecret][0], "${") || strings.HasPrefix(values[fieldSecret][0], "$("):
 		return Credentials{}, errors.New("the secret in the file is a shell variable or command; write its value there")

@@ -57,7 +57,7 @@ func (p profiles) setting(profile map[field][]string, fields ...field) []string 
 // region returns the region of a profile, if it has exactly one. A server that expects another region names it.
 func (p profiles) region(profile map[field][]string) string {
 	values := p.setting(profile, fieldRegion, fieldDefaultRegion, fieldLocation)
-	if len(values) != 1 || !regionPattern.MatchString(values[0]) {
+	if len(values) != 1 || !regionPattern().MatchString(values[0]) {
 		return ""
 	}
 	switch values[0] { // s3cmd's names

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 )
 
@@ -116,7 +117,7 @@ func (m *Mount) readOnly() bool {
 
 var (
 	naaPattern  = regexp.MustCompile(`^[0-9a-f]{32}$`)
-	namePattern = regexp.MustCompile(`^(iqn|eui|naa)\.[^\s/,]{1,219}$`)
+	namePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(iqn|eui|naa)\.[^\s/,]{1,219}$`) })
 	hostPattern = regexp.MustCompile(`^[0-9A-Za-z:][0-9A-Za-z:._-]*$`)
 	portPattern = regexp.MustCompile(`^[1-9][0-9]{0,4}$`)
 )
@@ -139,7 +140,7 @@ func (s *Spec) validate() error {
 		return err
 	}
 	for _, name := range []string{s.Target, s.Initiator} {
-		if !namePattern.MatchString(name) || strings.ContainsFunc(name, unicode.IsControl) {
+		if !namePattern().MatchString(name) || strings.ContainsFunc(name, unicode.IsControl) {
 			return errorf(ErrInvalid, "%q is not an iSCSI name", name)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"regexp"
 	"strings"
+	"sync"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
@@ -16,13 +17,13 @@ const derivedPrefix = "iqn.2026-11.dev.ashlar:g."
 
 var (
 	// shortForm has no dot, so no iSCSI name matches it, not even a mistyped one.
-	shortForm    = regexp.MustCompile(`^[a-z0-9][a-z0-9\-]{0,62}$`)
-	readableForm = regexp.MustCompile(`^[a-z0-9][a-z0-9._\-]{0,62}$`)
+	shortForm    = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9\-]{0,62}$`) })
+	readableForm = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9._\-]{0,62}$`) })
 	suffixForm   = regexp.MustCompile(`^[0-9a-f]{8}$`)
 )
 
 // IsShort reports whether a name is a target's short name, in any case.
-func IsShort(name string) bool { return shortForm.MatchString(strings.ToLower(name)) }
+func IsShort(name string) bool { return shortForm().MatchString(strings.ToLower(name)) }
 
 // TargetOrShort is like Target, but also accepts a short name.
 func TargetOrShort(name string) (string, error) {
@@ -48,7 +49,7 @@ func Derive(short string) string {
 func Short(iqn string) string {
 	rest, derived := strings.CutPrefix(iqn, derivedPrefix)
 	short, suffix, _ := strings.Cut(rest, ".")
-	if !derived || !shortForm.MatchString(short) || !suffixForm.MatchString(suffix) {
+	if !derived || !shortForm().MatchString(short) || !suffixForm.MatchString(suffix) {
 		return ""
 	}
 	return short
@@ -56,7 +57,7 @@ func Short(iqn string) string {
 
 // IsHost reports whether a name is a readable host name, in any case. No iSCSI name is one.
 func IsHost(name string) bool {
-	return readableForm.MatchString(strings.ToLower(name)) && !hasISCSIType(name)
+	return readableForm().MatchString(strings.ToLower(name)) && !hasISCSIType(name)
 }
 
 // Host checks the readable name of a host and folds it to lower case.

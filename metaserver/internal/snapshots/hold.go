@@ -25,7 +25,7 @@ const (
 	holdsMax = 10_000
 )
 
-var holdName = regexp.MustCompile(`^[0-9A-Za-z]{0,64}$`)
+var holdName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9A-Za-z]{0,64}$`) })
 
 // hold protects a snapshot from deletion while an export reads it. It is a lease, but its record has no expiry time:
 // each term gives the exporter a full lease period to renew it. Renewals therefore write nothing, and no clocks are
@@ -105,7 +105,7 @@ func (hs *Holds) renew(b layout.Base, name string) (found bool, count int) {
 
 // Hold holds a snapshot for an export, or renews the hold. The name may be empty.
 func (hs *Holds) Hold(ctx context.Context, b layout.Base, name string) error {
-	if !holdName.MatchString(name) {
+	if !holdName().MatchString(name) {
 		return apierr.New(apierr.Invalid, "a hold name must consist of at most 64 letters and digits")
 	}
 	if found, _ := hs.renew(b, name); found {
