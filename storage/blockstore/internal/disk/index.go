@@ -20,16 +20,17 @@ const (
 	indexName = "index"
 	// indexFormat is the format of Pebble's files. Raising it is a migration that a downgrade cannot undo.
 	indexFormat = pebble.FormatTableFormatV6
-	// indexMemtable is the maximum size of Pebble's memtable, in bytes; it is also limited to the cache size. A larger
-	// batch is flushed on its own.
-	indexMemtable    = 16 << 20
+	// indexMemtable is the maximum size of Pebble's memtable, in bytes; it is also limited to the cache size. A batch of
+	// half that size is flushed on its own. Nearly every batch is flushed immediately, so a larger memtable would only
+	// take memory.
+	indexMemtable    = 4 << 20
 	indexMemtableMin = 256 << 10
 	// indexMemtablesKept is the number of memtables that Pebble keeps between flushes: the current one and one for
 	// reuse. It subtracts them from its block cache.
 	indexMemtablesKept = 2
-	// indexMemtables is the number of unflushed memtables at which Pebble stalls writes. That must not happen; see
-	// CheckSpace.
-	indexMemtables = 64
+	// indexMemtables is the amount of unflushed data at which Pebble stalls writes, in memtables: 1 GiB. That must not
+	// happen; see CheckSpace.
+	indexMemtables = 1 << 30 / indexMemtable
 	// indexFlushes is the number of flushes that accumulate in level 0 before they are compacted together. A lookup
 	// has to probe each one. indexFlushesMax stalls checkpoints that outrun compaction.
 	indexFlushes    = 4

@@ -1,6 +1,9 @@
 package disk
 
 import (
+	"errors"
+	"fmt"
+	"runtime"
 	"testing"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
@@ -52,5 +55,37 @@ func TestIndexCacheHoldsBlocks(t *testing.T) {
 	}
 	if first, second := misses(), misses(); first == 0 || second != 0 {
 		t.Errorf("%d lookups missed the cache %d times, and %d times when repeated", flushes*leaves, first, second)
+	}
+}
+
+// TestIndexMemoryAtRest: after checkpoints of all sizes, an index holds little memory besides its cache.
+func TestIndexMemoryAtRest(t *testing.T) {
+	const bytesMax = 24 << 20
+	heap := func() int64 {
+		runtime.GC()
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	before := heap()
+	x, err := OpenIndex(t.TempDir(), pebblevfs.Default, 32<<20, true, NewPoison(zap.NewNop()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer x.Close()
+	value := make([]byte, 1<<10)
+	for _, keys := range []int{1, 1, 1, 1, 1, 1, 1, 1, 1000, 5000, 1} {
+		b := x.DB.NewBatch()
+		for key := range keys {
+			if err := b.Set(fmt.Append(nil, key), value, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := errors.Join(x.Write(b), b.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if held := heap() - before; held > bytesMax {
+			t.Errorf("after a batch of %d KiB the index holds %d MiB, want at most %d", keys, held>>20, bytesMax>>20)
+		}
 	}
 }
