@@ -59,3 +59,24 @@ func TestMemoryOfVolumes(t *testing.T) {
 	}
 	check("after a restart", 2)
 }
+
+// TestMemoryOfFences checks the figure in docs/reference/sizing.md for a volume that one host has used.
+func TestMemoryOfFences(t *testing.T) {
+	const volumes, bytesMax = 5000, 1 << 10
+	before := heapInUse()
+	s := New(nil, 0, 0)
+	for id := layout.VolumeID(1); id <= volumes; id++ {
+		c := Command{Op: OpRaise, Chunk: layout.ChunkID{Volume: id}, Initiator: 1, Fence: layout.Fence{Epoch: 1}, Access: 1}
+		result, err := s.Apply(s.index+1, 1, c.AppendTo(nil), noData{})
+		if err != nil || result.Outcome.Code != OK {
+			t.Fatal(result.Outcome, err)
+		}
+	}
+	s.View()
+	stored := s.Checkpoint()
+	each := (heapInUse() - before) / volumes
+	if each > bytesMax {
+		t.Errorf("a volume takes %d bytes, want at most %d", each, bytesMax)
+	}
+	runtime.KeepAlive([]any{s, stored})
+}
