@@ -44,9 +44,13 @@ func (q qemuLogin) command(lun *metav1.LUN) string {
 		line += ",readonly=on"
 	}
 	object := ""
-	if user, id := q.host.GetChapUser(), q.secretID(); user != "" {
+	if user := q.host.GetChapUser(); user != "" {
+		id := q.secretID()
+		if lun.GetLun() != 0 { // QEMU refuses an id twice, and a VM may get several of these lines
+			id += fmt.Sprint("-", lun.GetLun())
+		}
 		line += ",file.user=" + quoteQEMU(user) + ",file.password-secret=" + id
-		object = " -object secret,id=" + id + ",file=" + id
+		object = " -object secret,id=" + id + ",file=" + q.secretID()
 	}
 	if q.host.GetName() != "*" { // otherwise any name will do, and QEMU has one
 		line += ",file.initiator-name=" + quoteQEMU(q.host.GetName())
