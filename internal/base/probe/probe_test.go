@@ -38,6 +38,14 @@ func daemon(c net.Conn) {
 	Respond(c)
 }
 
+// pausingConn pauses before each write, because simnet delays only a reader that is already waiting.
+type pausingConn struct{ net.Conn }
+
+func (c pausingConn) Write(p []byte) (int, error) {
+	time.Sleep(time.Millisecond)
+	return c.Conn.Write(p)
+}
+
 func TestResults(t *testing.T) {
 	hangs := func(c net.Conn) { io.Copy(io.Discard, c) }
 	for name, c := range map[string]struct {
@@ -53,7 +61,7 @@ func TestResults(t *testing.T) {
 		"large packets":  {handle: daemon, fault: simnet.LargePackets, want: SmallOnly},
 		"cannot send":    {handle: daemon, fault: simnet.NoSend, want: Silent},
 		"cannot receive": {handle: daemon, fault: simnet.NoReceive, want: Silent},
-		"late":           {handle: daemon, delay: 300 * time.Millisecond, want: Slow},
+		"late":           {handle: func(c net.Conn) { daemon(pausingConn{c}) }, delay: 300 * time.Millisecond, want: Slow},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simnet.Test(t, func(t *testing.T) {
