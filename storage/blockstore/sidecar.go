@@ -1,6 +1,7 @@
 package blockstore
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -75,7 +76,11 @@ func (s *Store) SyncBlocks() error {
 	return nil
 }
 
-// LoadBlocks reads the blocks of a raft log entry. It does not verify them, because the log has the checksum.
+// ErrLastBlock means that the partial last block of a raft log entry is unreadable.
+var ErrLastBlock = errors.New("the last block is unreadable")
+
+// LoadBlocks reads the blocks of a raft log entry. It does not verify them, because the log has the checksum. After an *IOError, a partial
+// last block has been read all the same, unless the error is also ErrLastBlock.
 func (s *Store) LoadBlocks(runs []Blocks, data []byte) error {
 	if extent.CountBlocks(runs) > uint64(blocksFor(len(data))) {
 		return fmt.Errorf("%w: %d bytes", ErrRange, len(data))
@@ -83,6 +88,12 @@ func (s *Store) LoadBlocks(runs []Blocks, data []byte) error {
 	if len(data)%layout.BlockSize != 0 {
 		padded := make([]byte, blocksFor(len(data))*layout.BlockSize)
 		err := s.LoadBlocks(runs, padded)
+		if _, unreadable := errors.AsType[*IOError](err); unreadable {
+			last := runs[len(runs)-1]
+			if s.file.ReadBlock(last.Start+Addr(last.N-1), padded[len(padded)-layout.BlockSize:]) != nil {
+				err = fmt.Errorf("%w: %w", ErrLastBlock, err)
+			}
+		}
 		copy(data, padded)
 		return err
 	}

@@ -3,8 +3,10 @@ package blockstore
 import (
 	"bytes"
 	"errors"
+	"syscall"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
@@ -232,5 +234,31 @@ func TestStoreBlocksFails(t *testing.T) {
 	on.Store(true)
 	if err := s.SyncBlocks(); !errors.As(err, new(*PoisonedError)) || s.Err() == nil {
 		t.Fatal(err)
+	}
+}
+
+// TestLoadBesideBadSector: the partial last block of a payload is read although an earlier one is unreadable.
+func TestLoadBesideBadSector(t *testing.T) {
+	d := newDisk(t)
+	var bad int64
+	s, err := d.tryOpen(vfstest.NewFault(d.fs, func(op vfstest.Op) vfstest.Fault {
+		if bad != 0 && op.Kind == vfstest.OpReadAt && op.Base() == disk.BlocksName && op.Offset <= bad && op.Offset+op.Length > bad {
+			return vfstest.Fault{Err: syscall.EIO}
+		}
+		return vfstest.Fault{}
+	}))
+	check(t, err)
+	t.Cleanup(func() { _ = s.Close() })
+	const whole = 64 << 10
+	want := pattern(1, whole+512)
+	runs := mustStore(t, s, want)
+	bad = int64(runs[0].Start) * layout.BlockSize
+	got := make([]byte, len(want))
+	if err := s.LoadBlocks(runs, got); !errors.Is(err, syscall.EIO) || errors.Is(err, ErrLastBlock) || !bytes.Equal(got[whole:], want[whole:]) {
+		t.Errorf("the last block is missing, or the error is wrong: %v", err)
+	}
+	bad += whole
+	if err := s.LoadBlocks(runs, got); !errors.Is(err, ErrLastBlock) {
+		t.Errorf("an unreadable last block gives %v", err)
 	}
 }

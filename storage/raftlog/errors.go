@@ -42,6 +42,21 @@ func (e *FailedError) Error() string { return fmt.Sprintf("raftlog: failed: %s: 
 // Unwrap returns the cause.
 func (e *FailedError) Unwrap() error { return e.Err }
 
+// TailError reports that the tail of a sideloaded entry is damaged or unreadable. The rest of the entry is intact.
+type TailError struct {
+	// CRC is the checksum that Sidecar.Tail returned for the entry.
+	CRC uint32
+	// Load is the error of Sidecar.Load, if any.
+	Load error
+	// Err is the cause, usually a *CorruptError.
+	Err error
+}
+
+func (e *TailError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the cause.
+func (e *TailError) Unwrap() error { return e.Err }
+
 // NoSpaceError reports that an Append needed a new segment and could not get one, because the disk is full or the
 // process is out of file descriptors (vfs.IsShortage). Nothing was written and the log is still usable. Compact and an
 // Append without entries (a truncation, vote or removal) can use a reserve that is not available to entries.

@@ -191,7 +191,7 @@ func (s *slot) headOf(p []byte, id layout.CopysetID) ([]byte, error) {
 }
 
 // Whole returns the complete data of an entry that Heads returned, and the location of its tail, like Extents. If the
-// tail is damaged or unreadable, it returns the available data along with the error. If the entry is no longer in the
+// tail is damaged or unreadable, it returns the available data and a *TailError. If the entry is no longer in the
 // log, it returns raft.ErrCompacted and no data.
 func (g *Group) Whole(e *raftpb.Entry) ([]byte, []Extent, error) {
 	g.mu.RLock()
@@ -222,9 +222,10 @@ func (l *Log) loadTail(g *Group, index uint64, s *slot, head []byte) ([]byte, er
 	}
 	data := make([]byte, r.Size)
 	copy(data, head)
-	err := (*side).Load(r.Extents, data[len(head):])
-	if err != nil {
-		err = s.unreadable(g.id, err)
+	var err error
+	errLoad := (*side).Load(r.Extents, data[len(head):])
+	if errLoad != nil {
+		err = s.unreadable(g.id, errLoad)
 	} else if crc32.Checksum(data[len(head):], castagnoli) != r.CRC {
 		err = s.corrupt(g.id, "the payload of a sideloaded entry is damaged")
 	}
@@ -232,7 +233,10 @@ func (l *Log) loadTail(g *Group, index uint64, s *slot, head []byte) ([]byte, er
 	if !g.has(index, s) {
 		return nil, raft.ErrCompacted
 	}
-	return data, err
+	if err != nil {
+		return data, &TailError{CRC: r.CRC, Load: errLoad, Err: err}
+	}
+	return data, nil
 }
 
 // has reports whether the entry of s is still in the log, possibly moved.

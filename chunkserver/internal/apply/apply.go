@@ -206,7 +206,7 @@ func (t *task) done() {
 func (a *Applier) entry(c *Content, e *raftpb.Entry) error {
 	data, extents, err := c.log.Whole(e)
 	if err != nil {
-		if !sideload.Summed(data) {
+		if !sideload.Summed(data, err) {
 			return err
 		}
 		a.hooks.Event("applying a damaged payload; its blocks need repair", c, err)

@@ -155,6 +155,50 @@ func TestSideloadUnaligned(t *testing.T) {
 	})
 }
 
+// TestUnalignedDamagedBeforeApply: after a restart, a peer applies an unaligned write with a damaged whole block, and repairs
+// that. It stops if the partial last block is damaged, which would get a new checksum.
+func TestUnalignedDamagedBeforeApply(t *testing.T) {
+	t.Parallel()
+	const inWhole, inPadded = 7, 0
+	for _, damaged := range []byte{inWhole, inPadded} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+			c.found(1, 2, 3)
+			lead := c.leader()
+			hurt := lead%3 + 1
+			c.servers[hurt].host.SideloadUnaligned(true)
+			cmd := c.large(0, 5)
+			cmd.Offset = 512
+			copy(cmd.Payload[3584:], bytes.Repeat([]byte{inWhole}, layout.BlockSize))
+			cmd.Payload[len(cmd.Payload)-512] = inPadded // like the padding
+			cmd.CRCs = layout.AppendCRCs(nil, cmd.Payload, 3584)
+			c.retry(cmd)
+			c.equal(1, 2, 3)
+			c.halt(hurt)
+			c.damage(hurt, damaged)
+			c.start(hurt)
+			c.retry(c.command(100, 8))
+			g := c.group(hurt)
+			c.until("the restarted peer", func() bool { return g.Applied() == c.group(lead).Applied() || g.node.Err() != nil })
+			if err := g.node.Err(); (err != nil) != (damaged == inPadded) {
+				t.Fatalf("damage in block %d: the peer's error is %v", damaged, err)
+			}
+			if damaged == inPadded {
+				return
+			}
+
+			got := make([]byte, len(cmd.Payload))
+			_, err := g.content.Store().Read(cmd.Chunk, cmd.Offset, got, nil)
+			if err := c.servers[hurt].host.Repair(c.ctx(), g, checksumError(t, err)); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := g.content.Store().Read(cmd.Chunk, cmd.Offset, got, nil); err != nil || !bytes.Equal(got, cmd.Payload) {
+				t.Errorf("other data after the repair: %v", err)
+			}
+		})
+	}
+}
+
 // TestPayloadsLieAsProposed: who proposed large writes stores them from where they were encoded, as direct I/O wants them, although raft
 // copies what is proposed.
 func TestPayloadsLieAsProposed(t *testing.T) {

@@ -3,6 +3,7 @@
 package sideload
 
 import (
+	"errors"
 	"hash/crc32"
 	"sync"
 	"sync/atomic"
@@ -80,18 +81,23 @@ func (s *Sidecar) Tail(e *raftpb.Entry) (n int, crc uint32) {
 	if err != nil || !c.Op.CarriesBlocks() || len(c.Payload) < Min || !aligned && !s.unaligned.Load() {
 		return 0, 0
 	}
-	tail := c.Payload[headOf(&c):]
-	if len(c.CRCs) == 0 { // they are computed when it is applied
-		return len(tail), layout.CRC(tail)
-	}
-	return len(tail), crc32.Update(layout.JoinCRCs(c.CRCs), castagnoli, tail[len(c.CRCs)*layout.BlockSize:])
+	return len(c.Payload) - headOf(&c), tailCRC(&c)
 }
 
-// Summed reports whether block checksums cover all of a large write. If so, it may be applied even with a damaged payload:
-// reading the blocks detects the damage, and another peer has a good copy.
-func Summed(data []byte) bool {
+// tailCRC returns the checksum of a write from its first whole block on. It reads only the bytes without a block checksum.
+func tailCRC(c *copyset.Command) uint32 {
+	return crc32.Update(layout.JoinCRCs(c.CRCs), castagnoli, c.Payload[headOf(c)+len(c.CRCs)*layout.BlockSize:])
+}
+
+// Summed reports whether the damage for which the log has returned data with err lies only in blocks that have checksums. If
+// so, the write may be applied: reading the blocks detects the damage, and another peer has a good copy.
+func Summed(data []byte, err error) bool {
 	var c copyset.Command
-	return c.Decode(data, nil) == nil && c.Op.CarriesBlocks() && len(c.CRCs)*layout.BlockSize == len(c.Payload)
+	damage, ok := errors.AsType[*raftlog.TailError](err)
+	if !ok || errors.Is(damage.Load, blockstore.ErrLastBlock) { // what a failed read has left may have the right checksum
+		return false
+	}
+	return c.Decode(data, nil) == nil && c.Op.CarriesBlocks() && len(c.CRCs) > 0 && tailCRC(&c) == damage.CRC
 }
 
 // Store writes payloads to newly allocated blocks, several at a time.

@@ -12,7 +12,9 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/internal/base/payload"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -39,7 +41,7 @@ func TestTail(t *testing.T) {
 	}{
 		{"large", write(8192, Min, true), true, true},
 		{"without checksums", write(8192, Min, false), true, false},
-		{"small", write(8192, Min-layout.BlockSize, true), false, true},
+		{"small", write(8192, Min-layout.BlockSize, true), false, false},
 		{"a part of a block", write(512, Min, false), false, false},
 	} {
 		data, _ := Encode(x.c)
@@ -55,11 +57,11 @@ func TestTail(t *testing.T) {
 			t.Errorf("%s: the payload lies at %#x, direct I/O copies it", x.what, at)
 		}
 		data[len(data)-1] ^= 1 // who applies it finds out later
-		if Summed(data) != x.summed {
+		if x.tail && Summed(data, &raftlog.TailError{CRC: crc}) != x.summed {
 			t.Errorf("%s: summed %v", x.what, !x.summed)
 		}
 	}
-	if Summed(nil) {
+	if Summed(nil, &raftlog.TailError{}) {
 		t.Error("nothing has checksums")
 	}
 }
@@ -73,8 +75,17 @@ func TestUnalignedTail(t *testing.T) {
 		c.CRCs = layout.AppendCRCs(nil, c.Payload, x.head)
 		data, _ := Encode(c)
 		n, crc := s.Tail(&raftpb.Entry{Data: data})
-		if n != x.n-x.head || crc != layout.CRC(c.Payload[x.head:]) || Summed(data) {
-			t.Fatalf("%+v: a tail of %d bytes with checksum %#x, summed %v", x, n, crc, Summed(data))
+		if n != x.n-x.head || crc != layout.CRC(c.Payload[x.head:]) {
+			t.Fatalf("%+v: a tail of %d bytes with checksum %#x", x, n, crc)
+		}
+		damage := &raftlog.TailError{CRC: crc}
+		data[len(data)-n] ^= 1
+		if !Summed(data, damage) || Summed(data, io.EOF) || Summed(data, &raftlog.TailError{CRC: crc, Load: blockstore.ErrLastBlock}) {
+			t.Errorf("%+v: damage in a whole block is misjudged", x)
+		}
+		data[len(data)-1] ^= 1
+		if Summed(data, damage) != (n%layout.BlockSize == 0) {
+			t.Errorf("%+v: damage in the last block is misjudged", x)
 		}
 		if !vfs.IsAligned(data[len(data)-n:][:layout.BlockSize], 0) {
 			t.Errorf("%+v: direct I/O copies the tail", x)

@@ -100,6 +100,17 @@ func TestSimUnaligned(t *testing.T) {
 	simulate(t, Options{Unaligned: true, Cuts: true, Clones: true}, seedsClones)
 }
 
+// TestSimUnalignedDamage: reads of such payloads fail, and their sectors may all have the same checksum.
+func TestSimUnalignedDamage(t *testing.T) {
+	manyRuns(t)
+	first := number(t, "SIM_SEED", 100)
+	for seed := first; seed < first+number(t, "SIM_SEEDS", seedsLags); seed++ {
+		if r := run(t, Options{Seed: seed, Unaligned: true, Damage: true}); r.Err != nil {
+			t.Errorf("seed %d: %v", seed, r.Err)
+		}
+	}
+}
+
 // TestSimTwins repairs blocks whose versions all have the same checksum, beside these faults.
 func TestSimTwins(t *testing.T) {
 	testenv.Slow(t)
