@@ -1,11 +1,14 @@
 package catalog
 
 import (
+	"context"
+	"maps"
 	"reflect"
 	"slices"
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -19,12 +22,14 @@ const listingVolumes = 3
 // Invariants:
 //
 //  1. Once Revoked is set, each removal or change of an entry gives it a new value. So does a change of Missed. A description
-//     with the same value thus knows of no revocation that the record lacks.
+//     with that value, or with Restored, thus knows of no revocation that the record lacks.
 //  2. Any other description suspends the entries that are older than its value, unless a list from after that was adopted.
 //  3. A suspended entry allows no host, and is in no description. It stays until an administrator or a list decides about it.
 type ListStamps struct {
 	// Revoked is zero while the descriptions of all volumes have the list.
 	Revoked Stamp `json:"revoked,omitzero"`
+	// Restored is the value that Revoked had at the last metadata restore.
+	Restored Stamp `json:"restored,omitzero"`
 	// Adopted is the newest description from which the list was taken, of those with VolumeStamps.WithoutLists.
 	Adopted Stamp `json:"adopted,omitzero"`
 	// Missed is the newest revocation that the list may lack.
@@ -90,9 +95,28 @@ func (t *TargetRecord) keepsEntries(old *TargetRecord) bool {
 	})
 }
 
+// noteRestoredLists sets ListStamps.Restored, so that a revocation after the restore makes no description look unknown.
+func (ts *Targets) noteRestoredLists(ctx context.Context) error {
+	for _, iqn := range slices.Sorted(maps.Keys(ts.mu.targets)) {
+		if list := ts.get(iqn).List; list.Restored == list.Revoked {
+			continue
+		}
+		err := ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
+			t := ts.get(iqn).clone()
+			t.List.Restored = t.List.Revoked
+			ts.put(x, t)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // checkList keeps invariant 2 for a described LUN without a list.
 func (a *adoption) checkList(t *TargetRecord, l DescribedLUN) {
-	if l.Revoked == t.List.Revoked || !older(newest(t.List.Adopted, t.List.Missed), l.Revoked) {
+	if l.Revoked == t.List.Revoked || l.Revoked == t.List.Restored || !older(newest(t.List.Adopted, t.List.Missed), l.Revoked) {
 		return
 	}
 	active := len(t.ActiveGrants())

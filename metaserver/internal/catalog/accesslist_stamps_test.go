@@ -217,3 +217,35 @@ func TestUnchangedGroup(t *testing.T) {
 		}
 	})
 }
+
+// TestDenyAfterRestore: a deny since the restore makes no description look newer than the metadata, even if no list has been
+// found. One that is newer still suspends the hosts.
+func TestDenyAfterRestore(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newGroupRig(t, level.Newest)
+		r.allowHost("2")
+		r.allowHost("3")
+		r.denyHost("3")
+		restore, unchanged := r.backUp(), r.description(5)
+		r.denyHost("")
+		newer := r.description(6)
+
+		r.frozen = true
+		for range 2 {
+			restore()
+			r.restored(heldData{silent: errors.New("it is down")})
+			r.denyHost("1")
+			r.term()
+			r.denyHost("2")
+			r.must(r.adopt(t.Context(), unchanged))
+			if got := r.hosts(); got != "host" {
+				t.Errorf("after a description from the time of the backup, the hosts are %q", got)
+			}
+			r.must(r.adopt(t.Context(), newer))
+			if got := r.hosts(); got != "[host]" {
+				t.Errorf("after a later description, the hosts are %q", got)
+			}
+		}
+	})
+}

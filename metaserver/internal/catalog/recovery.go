@@ -27,6 +27,10 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 		return err
 	}
 
+	if err := cat.Targets.noteRestoredLists(ctx); err != nil {
+		return err
+	}
+
 	// The copysets are asked before any access generation is raised, because a higher one there is the evidence.
 	p := cat.Reconciler.probe(ctx)
 	reasons := cat.Volumes.confirmReasons(ctx, p.inv)
