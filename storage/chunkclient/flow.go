@@ -21,7 +21,8 @@ import (
 //  1. Only its caller sends a call, so a waiting call has been neither copied nor stamped for good, and can leave.
 //  2. The cost of a call is in load from its grant until it is done, stalls or expires. The cost of a stalled call is in
 //     stalled instead. A call that its caller has forgotten still counts, because the chunkserver is still working on it.
-//  3. A call waits only while another one is granted or in flight, and the timer runs while one is in flight.
+//  3. A call waits only while another one is granted or in flight, or during a gap (gaps.go). The timer runs while one is in flight,
+//     or waits in a gap.
 type flow struct {
 	router *Router
 	link   Link
@@ -161,7 +162,10 @@ func (f *flow) grantLocked(now time.Duration) {
 		return
 	}
 	window := f.windowLocked(now)
-	fits := func(it *fair.Item[*waiter]) bool { return f.mu.load.fits(it.Value.charge(), window) }
+	gapEnd := f.router.gaps.until()
+	fits := func(it *fair.Item[*waiter]) bool {
+		return (!it.Large || now >= gapEnd) && f.mu.load.fits(it.Value.charge(), window)
+	}
 	for it := f.mu.queue.Pop(fits); it != nil; it = f.mu.queue.Pop(fits) {
 		if w := it.Value; f.blockedLocked(w.copyset, w.charge(), window) {
 			f.mu.blocked = append(f.mu.blocked, w)
@@ -171,7 +175,11 @@ func (f *flow) grantLocked(now time.Duration) {
 			w.granted <- true
 		}
 	}
-	if f.mu.queue.Len() > 0 {
+	switch {
+	case f.mu.queue.Len() == 0:
+	case now < gapEnd:
+		f.wakeLocked(gapEnd, now)
+	default:
 		f.mu.window.Full()
 		f.wakeLocked(now+checkEvery, now)
 	}
@@ -275,13 +283,23 @@ func (f *flow) done(c *Call, result *chunkwire.Result) {
 			f.router.sharing.note(now)
 		}
 		if op := c.Request.Op; result.Status == chunkwire.OK && (op == chunkwire.Read || op == chunkwire.Write || op == chunkwire.Supply) {
-			f.mu.window.Done(sizeOf(c), t.sent, now, f.router.sharing.active(now))
+			f.measureLocked(c, now)
 		}
 	}
 	if t.listed {
 		f.unlistLocked(c)
 	}
 	f.grantLocked(now)
+}
+
+// measureLocked passes the delay of a successful read or write to the window and the gaps.
+func (f *flow) measureLocked(c *Call, now time.Duration) {
+	sent, shared := c.ticket.sent, f.router.sharing.active(now)
+	f.mu.window.Done(sizeOf(c), sent, now, shared)
+	if shared && !c.ticket.large {
+		held := f.mu.queue.HasLarge() && now-sent > f.mu.window.Target(sizeOf(c), shared)
+		f.router.gaps.response(c.Request.Chunk.Volume, sent, now, held)
+	}
 }
 
 func sizeOf(c *Call) congestion.Request {

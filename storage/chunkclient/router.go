@@ -59,6 +59,7 @@ type Router struct {
 	calls    sync.Pool // of cleared *Call
 	created  time.Time
 	sharing  sharing
+	gaps     gaps
 	latest   latestResponse
 	counters counters
 	mu       struct {

@@ -84,6 +84,9 @@ type Queue[T any] struct {
 // Len returns the number of waiting requests.
 func (q *Queue[T]) Len() int { return q.n }
 
+// HasLarge reports whether the next request of some volume is a large one.
+func (q *Queue[T]) HasLarge() bool { return len(q.large) > 0 }
+
 // Push adds a request.
 func (q *Queue[T]) Push(it *Item[T]) {
 	f := q.volumes[it.Volume]
