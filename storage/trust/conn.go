@@ -47,8 +47,11 @@ type Conn struct {
 	net.Conn // TLS or plaintext
 	Caller   Caller
 
-	tcp     net.Conn // below TLS
-	records *records // nil without TLS
+	tcp     net.Conn      // below TLS
+	records *records      // nil without TLS
+	cipher  *recordCipher // nil until Detach
+	secrets trafficSecrets
+	dialed  bool // this end is the client of TLS
 	id      *Identity
 	under   *known            // the state when the connection was made
 	peer    *x509.Certificate // nil: none
@@ -115,6 +118,7 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	}
 	c.records = &records{Conn: nc, from: io.MultiReader(bytes.NewReader(first), nc), answering: func() {}}
 	config := c.under.tls()
+	config.KeyLogWriter = &c.secrets
 	config.NextProtos = []string{"h2", "http/1.1"} // third-party clients require these
 	config.ClientAuth = tls.RequestClientCert      // verified below, so that the caller gets a message and not a TLS alert
 	config.GetConfigForClient = func(*tls.ClientHelloInfo) (_ *tls.Config, err error) {
@@ -130,6 +134,7 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	case err != nil:
 		return nil, i.Refuse(&c.Caller, "TLS", fmt.Errorf("trust: handshake failed: %w", err))
 	}
+	c.records.established()
 	c.Conn = t
 	c.Caller.Secure = true
 	if chain := t.ConnectionState().PeerCertificates; len(chain) > 0 {
@@ -200,6 +205,7 @@ func (c *Conn) handshake(ctx context.Context, address string, role Role) error {
 	ctx, cancel := context.WithTimeout(ctx, handshakeMax)
 	defer cancel()
 	config := c.under.tls()
+	config.KeyLogWriter = &c.secrets
 	config.InsecureSkipVerify = true // VerifyConnection checks the certificate against the cluster's authorities
 	config.VerifyConnection = func(s tls.ConnectionState) (err error) {
 		if c.Caller.Machine, err = c.under.judgeServer(s.PeerCertificates, c.id.Now(), role); err != nil {
@@ -217,7 +223,8 @@ func (c *Conn) handshake(ctx context.Context, address string, role Role) error {
 		return fmt.Errorf("the %s at %s %w: if its machine has no certificate of this cluster, give it one (docs/security.md)", role, address, ErrNoTLS)
 	}
 	chain := t.ConnectionState().PeerCertificates
-	c.Conn = t
+	c.records.established()
+	c.Conn, c.dialed = t, true
 	c.Caller.Secure = true
 	c.peer = chain[0]
 	if c.under.pin != nil {
@@ -254,6 +261,9 @@ func (c *Conn) Read(b []byte) (int, error) {
 		n := copy(b, c.first)
 		c.first = c.first[n:]
 		return n, nil
+	}
+	if c.cipher != nil {
+		return c.cipher.Read(b)
 	}
 	return c.Conn.Read(b)
 }

@@ -10,10 +10,11 @@ import (
 // bytes are lost when the connection switches to plaintext.
 type records struct {
 	net.Conn
-	from io.Reader
-	head [5]byte
-	have int // bytes of head
-	left int // bytes of the record's payload
+	from     io.Reader
+	head     [5]byte
+	have     int // bytes of head
+	left     int // bytes of the record's payload
+	received uint64
 	// spoke is set once the peer has sent a TLS record.
 	spoke bool
 	// answering is called before each write to the socket; it may be nil.
@@ -21,10 +22,9 @@ type records struct {
 
 	mu struct {
 		sync.Mutex
-		// detached means that records are written to out instead of the socket. sealing means that Seal is collecting
-		// them.
-		detached, sealing bool
-		out               []byte
+		// detached means that a recordCipher has taken over.
+		detached bool
+		sent     uint64
 		// gathered receives the records of a large write of a batchedConn. It is nil between such writes.
 		gathered *[]byte
 	}
@@ -40,6 +40,7 @@ func (r *records) Read(b []byte) (int, error) {
 		r.have += n
 		if r.have == len(r.head) {
 			r.left = int(r.head[3])<<8 | int(r.head[4])
+			r.received++
 			r.spoke = r.spoke || r.head[0] == handshakeByte
 		}
 		return n, err
@@ -49,56 +50,37 @@ func (r *records) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// Write gets one record at a time after the handshake.
 func (r *records) Write(b []byte) (int, error) {
 	r.mu.Lock()
+	r.mu.sent++
 	if to := r.mu.gathered; to != nil {
 		defer r.mu.Unlock()
 		*to = append(*to, b...)
 		return len(b), nil
 	}
-	if !r.mu.detached {
-		r.mu.Unlock()
-		if r.answering != nil {
-			r.answering()
-		}
-		return r.Conn.Write(b)
-	}
-	defer r.mu.Unlock()
-	if !r.mu.sealing { // an alert after a bad record
+	detached := r.mu.detached
+	r.mu.Unlock()
+	if detached { // its nonce is no longer TLS's to use
 		return 0, net.ErrClosed
 	}
-	r.mu.out = append(r.mu.out, b...)
-	return len(b), nil
+	if r.answering != nil {
+		r.answering()
+	}
+	return r.Conn.Write(b)
 }
 
-// swap replaces the buffer that records are written to, and returns the previous one.
-func (r *records) swap(out []byte, sealing bool) []byte {
+// established starts the counts of records anew, as TLS does at the end of its handshake.
+func (r *records) established() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.sent, r.received = 0, 0
+}
+
+// detach lets TLS write nothing more, and returns the counts of records.
+func (r *records) detach() (sent, received uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.detached = true
-	r.mu.sealing = sealing
-	r.mu.out, out = out, r.mu.out
-	return out
-}
-
-// Detach hands the socket of a TLS connection over to the caller. From then on, Read decrypts the bytes of from, and
-// Seal replaces Write. TLS on its own would make a system call for every 16 KiB.
-func (c *Conn) Detach(from io.Reader) {
-	c.records.from = from
-	c.records.swap(nil, false)
-}
-
-// Seal encrypts up to most bytes from the start of pieces, and appends the records to dst. It returns the number of
-// bytes consumed. Calls must not overlap.
-func (c *Conn) Seal(dst []byte, pieces [][]byte, most int) (records []byte, took int, err error) {
-	c.records.swap(dst, true)
-	for _, p := range pieces {
-		var n int
-		n, err = c.Write(p[:min(len(p), most-took)])
-		took += n
-		if err != nil || took == most {
-			break
-		}
-	}
-	return c.records.swap(nil, false), took, err
+	return r.mu.sent, r.received
 }
