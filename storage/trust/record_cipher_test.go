@@ -170,3 +170,28 @@ func TestDetachTwice(t *testing.T) {
 		t.Errorf("it has sealed %x", records)
 	}
 }
+
+// TestDetachAfterIgnoredRecord: crypto/tls ignores a change_cipher_spec record, which is not authenticated. If it counted, the
+// loss of the first record after Detach would go unnoticed.
+func TestDetachAfterIgnoredRecord(t *testing.T) {
+	for lost, want := range []string{"firstlater", ""} {
+		client, server := talked(t)
+		socket, err := client.Socket()
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, ignoredErr := socket.Write([]byte{20, 3, 3, 0, 1, 1})
+		_, writeErr := client.Write([]byte{1})
+		_, readErr := io.ReadFull(server, make([]byte, 1))
+		if err := errors.Join(ignoredErr, writeErr, readErr); err != nil {
+			t.Fatal(err)
+		}
+		client.Detach(bytes.NewReader(nil))
+		first, _, _ := client.Seal(nil, [][]byte{[]byte("first")}, 5)
+		later, _, _ := client.Seal(nil, [][]byte{[]byte("later")}, 5)
+		server.Detach(bytes.NewReader(slices.Concat([][]byte{first, later}[lost:]...)))
+		if got, err := io.ReadAll(server); string(got) != want {
+			t.Errorf("with %d records lost: read %q and %v, want %q", lost, got, err, want)
+		}
+	}
+}

@@ -40,7 +40,9 @@ func (r *records) Read(b []byte) (int, error) {
 		r.have += n
 		if r.have == len(r.head) {
 			r.left = int(r.head[3])<<8 | int(r.head[4])
-			r.received++
+			if r.head[0] == applicationData { // TLS skips a change_cipher_spec record, which anyone can insert
+				r.received++
+			}
 			r.spoke = r.spoke || r.head[0] == handshakeByte
 		}
 		return n, err
