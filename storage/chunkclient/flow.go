@@ -163,8 +163,10 @@ func (f *flow) grantLocked(now time.Duration) {
 	}
 	window := f.windowLocked(now)
 	gapEnd := f.router.gaps.until()
+	// A small call that is still queued may have to let a large one go first, and must not wait for the end of the gap.
+	paused := func() bool { return now < gapEnd && !f.mu.queue.HasSmall() }
 	fits := func(it *fair.Item[*waiter]) bool {
-		return (!it.Large || now >= gapEnd) && f.mu.load.fits(it.Value.charge(), window)
+		return !paused() && f.mu.load.fits(it.Value.charge(), window)
 	}
 	for it := f.mu.queue.Pop(fits); it != nil; it = f.mu.queue.Pop(fits) {
 		if w := it.Value; f.blockedLocked(w.copyset, w.charge(), window) {
@@ -177,7 +179,7 @@ func (f *flow) grantLocked(now time.Duration) {
 	}
 	switch {
 	case f.mu.queue.Len() == 0:
-	case now < gapEnd:
+	case paused():
 		f.wakeLocked(gapEnd, now)
 	default:
 		f.mu.window.Full()
@@ -295,7 +297,9 @@ func (f *flow) done(c *Call, result *chunkwire.Result) {
 // measureLocked passes the delay of a successful read or write to the window and the gaps.
 func (f *flow) measureLocked(c *Call, now time.Duration) {
 	sent, shared := c.ticket.sent, f.router.sharing.active(now)
-	f.mu.window.Done(sizeOf(c), sent, now, shared)
+	if !f.router.gaps.covers(sent) { // the short delays of a gap would let the window grow
+		f.mu.window.Done(sizeOf(c), sent, now, shared)
+	}
 	if shared && !c.ticket.large {
 		held := f.mu.queue.HasLarge() && now-sent > f.mu.window.Target(sizeOf(c), shared)
 		f.router.gaps.response(c.Request.Chunk.Volume, sent, now, held)

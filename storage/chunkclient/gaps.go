@@ -27,8 +27,9 @@ const (
 type gaps struct {
 	// responded is when a volume last had a response to a small request.
 	responded [chainSlots]atomic.Int64
-	end       atomic.Int64
-	mu        struct {
+	// start and end are those of the last gap.
+	start, end atomic.Int64
+	mu         struct {
 		sync.Mutex
 		next time.Duration
 	}
@@ -44,6 +45,7 @@ func (g *gaps) response(volume layout.VolumeID, sent, now time.Duration, held bo
 	defer g.mu.Unlock()
 	if now >= g.mu.next {
 		length := min(gapDelays*(now-sent), gapMax)
+		g.start.Store(int64(now))
 		g.end.Store(int64(now + length))
 		g.mu.next = now + gapPeriod*length
 	}
@@ -51,3 +53,6 @@ func (g *gaps) response(volume layout.VolumeID, sent, now time.Duration, held bo
 
 // until returns the end of the last gap.
 func (g *gaps) until() time.Duration { return time.Duration(g.end.Load()) }
+
+// covers reports whether a time is within the last gap.
+func (g *gaps) covers(at time.Duration) bool { return at < g.until() && int64(at) >= g.start.Load() }

@@ -1,6 +1,7 @@
 package chunkclient
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,17 +20,19 @@ type neighbours struct {
 	// think is the pause between two small writes. fast gives them a disk of their own.
 	think time.Duration
 	fast  bool
+	// largeTakes is the time of a large write on the disk, 4 ms by default.
+	largeTakes time.Duration
 }
 
-const largeTakes, smallTakes = 4 * time.Millisecond, 100 * time.Microsecond
+const smallTakes = 100 * time.Microsecond
 
-// run lets them share one disk for two seconds. It returns the median delay of the small writes, the share of the time that the large
+// run lets them share one disk for two seconds. It returns the sorted delays of the small writes, the share of the time that the large
 // ones got, and whether there was a gap.
-func (n neighbours) run(t *testing.T) (median time.Duration, share float64, gap bool) {
+func (n neighbours) run(t *testing.T) (delays []time.Duration, share float64, gap bool) {
 	const length = 2 * time.Second
+	largeTakes := cmp.Or(n.largeTakes, 4*time.Millisecond)
 	var mu sync.Mutex
 	var free time.Time
-	var delays []time.Duration
 	r := routerOver(func(c *Call) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -80,14 +83,26 @@ func (n neighbours) run(t *testing.T) (median time.Duration, share float64, gap 
 	}
 	hosts.Wait()
 	slices.Sort(delays)
-	return delays[len(delays)/2], float64(larges.Load()) * float64(largeTakes) / float64(length), r.gaps.until() != 0
+	return delays, float64(larges.Load()) * float64(largeTakes) / float64(length), r.gaps.until() != 0
 }
 
 func TestGapsForWaitingHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		median, share, _ := neighbours{largeVolume: 2, largeDepth: 32, smallDepth: 1}.run(t)
-		if median > 3*smallTakes || share < 0.75 {
+		delays, share, _ := neighbours{largeVolume: 2, largeDepth: 32, smallDepth: 1}.run(t)
+		if median := delays[len(delays)/2]; median > 3*smallTakes || share < 0.75 {
 			t.Errorf("the median small write took %v, and the large ones kept %.2f", median, share)
+		}
+	})
+}
+
+// TestGapDelaysNoSmallRequest: a host that has used up its lead within a gap waits for one large write, as it would without gaps.
+// It neither waits for the end of the gap, nor finds larger windows afterwards.
+func TestGapDelaysNoSmallRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := neighbours{largeVolume: 2, largeDepth: 32, smallDepth: 1, largeTakes: 10 * time.Millisecond}
+		delays, share, gap := n.run(t)
+		if longest := slices.Max(delays); !gap || longest > n.largeTakes+smallTakes || share < 0.75 {
+			t.Errorf("gap: %v; the slowest small write took %v, and the large ones kept %.2f", gap, longest, share)
 		}
 	})
 }

@@ -78,7 +78,8 @@ type Queue[T any] struct {
 	small, large flows[T]
 	// virtual is the lowest start tag at the time of the last Pop.
 	virtual float64
-	n       int
+	// n counts the waiting requests, and smalls the small ones among them.
+	n, smalls int
 }
 
 // Len returns the number of waiting requests.
@@ -86,6 +87,9 @@ func (q *Queue[T]) Len() int { return q.n }
 
 // HasLarge reports whether the next request of some volume is a large one.
 func (q *Queue[T]) HasLarge() bool { return len(q.large) > 0 }
+
+// HasSmall reports whether any small request is waiting.
+func (q *Queue[T]) HasSmall() bool { return q.smalls > 0 }
 
 // Push adds a request.
 func (q *Queue[T]) Push(it *Item[T]) {
@@ -106,6 +110,9 @@ func (q *Queue[T]) Push(it *Item[T]) {
 	}
 	*list = slices.Insert(*list, at, it)
 	q.n++
+	if !it.Large {
+		q.smalls++
+	}
 	q.place(f)
 }
 
@@ -154,6 +161,9 @@ func (q *Queue[T]) Remove(it *Item[T]) bool {
 	}
 	q.place(f)
 	q.n--
+	if !it.Large {
+		q.smalls--
+	}
 	if q.n == 0 { // nobody competes, so nobody owes anything
 		clear(q.volumes)
 		q.virtual = 0
