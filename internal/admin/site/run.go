@@ -2,6 +2,7 @@ package site
 
 import (
 	"slices"
+	"strings"
 	"sync"
 )
 
@@ -10,8 +11,9 @@ const concurrentMax = 64
 
 // Run passes the changes of a plan to do, and then to made if they have succeeded. It stops at the first that fails.
 //
-// The new LUNs of a group are mapped concurrently, because each waits until the gateways have it, and they learn of many at
-// once. So other LUNs of that group may still be mapped if one fails. made is called in the plan's order, and never concurrently.
+// A change of a LUN or a limit waits for the gateways, and a reservation for the next heartbeats of the disks. Both learn of many
+// at once, so such changes are made concurrently, and others of their batch may still succeed if one fails. made is called in the
+// plan's order, and never concurrently.
 func Run(changes []*Change, do func(*Change) error, made func(*Change)) (failed *Change, err error) {
 	for len(changes) > 0 && failed == nil {
 		batch := nextBatch(changes)
@@ -33,14 +35,30 @@ func Run(changes []*Change, do func(*Change) error, made func(*Change)) (failed 
 	return failed, err
 }
 
-// nextBatch returns the first change, or the first new LUNs of one group.
+// nextBatch returns the first change, with those after it that are of its kind and group if all are independent.
 func nextBatch(changes []*Change) []*Change {
 	changes = changes[:min(len(changes), concurrentMax)]
 	end := slices.IndexFunc(changes, func(c *Change) bool {
-		return c.Action != Create || c.call.kind != luns || c.Group != changes[0].Group
+		return !c.independent() || c.call.kind != changes[0].call.kind || c.Group != changes[0].Group
 	})
 	if end < 0 {
 		return changes
 	}
 	return changes[:max(end, 1)]
+}
+
+// independent reports whether a change can be made beside others of its kind. A resize may ask a question, and labels may print a note.
+func (c *Change) independent() bool {
+	if c.Action == Create {
+		return c.call.kind == luns || c.call.kind == volumes
+	}
+	if c.call.kind != volumes {
+		return false
+	}
+	for key := range c.call.changed {
+		if key == "size" || strings.HasPrefix(key, labelPrefix) {
+			return false
+		}
+	}
+	return true
 }

@@ -43,6 +43,29 @@ func TestRunMapsLUNsTogether(t *testing.T) {
 	})
 }
 
+// TestRunReservesVolumesTogether runs in virtual time. A disk confirms reservations with its heartbeat, once a second.
+func TestRunReservesVolumesTogether(t *testing.T) {
+	testcluster.Test(t, testcluster.Small(), func(t *testing.T, c *testcluster.Cluster) {
+		r := &rig{t: t, Cluster: c}
+		for _, keys := range []string{"reserve: true", "reserve: false", "reserve: true, iops: 500"} {
+			text := "volumes:\n"
+			for i := range 20 {
+				text += fmt.Sprintf("  v%d: {size: 1MiB, %s}\n", i, keys)
+			}
+			changes := r.plan(text)
+			began := time.Now()
+			_, err := site.Run(changes, r.make, func(*site.Change) {})
+			r.must(err)
+			if took := time.Since(began); took > 3*time.Second {
+				t.Errorf("20 volumes with %q took %v", keys, took)
+			}
+			if left := r.plan(text); len(changes) != 20 || len(left) > 0 {
+				t.Errorf("%q: of %d changes, these are left: %v", keys, len(changes), left)
+			}
+		}
+	})
+}
+
 func TestRunStopsAfterFailedLUN(t *testing.T) {
 	testcluster.Test(t, testcluster.Small(), func(t *testing.T, c *testcluster.Cluster) {
 		r := &rig{t: t, Cluster: c}
