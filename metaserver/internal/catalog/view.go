@@ -65,6 +65,18 @@ func (cat *Catalog) ViewOf(ids ...layout.VolumeID) *View {
 	return v
 }
 
+// ViewOfTrash returns the current state of the volumes in the trash, and of no others.
+func (cat *Catalog) ViewOfTrash() *View {
+	cat.w.RLock()
+	defer cat.w.RUnlock()
+	v := cat.view(nil, cat.Trash.oldest(), nil)
+	v.Snapshots = map[layout.VolumeID]snapshots.Summary{}
+	for _, r := range v.Trash {
+		v.Snapshots[r.CopyID()] = cat.Snapshots.Summary(r.ID)
+	}
+	return v
+}
+
 // view builds a View without Snapshots, and takes ownership of the slices. The caller holds the lock.
 func (cat *Catalog) view(volumes, trash []*VolumeRecord, targets []*TargetRecord) *View {
 	v := &View{

@@ -47,9 +47,9 @@ func flattenAdvice(depth int) metav1.FlattenAdvice {
 	return metav1.FlattenAdvice_FLATTEN_ADVICE_NOT_NEEDED
 }
 
-// Clones returns the names of the volumes whose base is b.
-func Clones(names *catalog.View, b layout.Base) (out []string) {
-	for _, v := range names.Volumes {
+// Clones returns the names of those volumes whose base is b.
+func Clones(volumes []*catalog.VolumeRecord, b layout.Base) (out []string) {
+	for _, v := range volumes {
 		if !v.Deleting && v.Clone.Origin.Base() == b {
 			out = append(out, v.Name)
 		}

@@ -3,6 +3,7 @@ package metarpc
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -29,10 +30,14 @@ func (s *Server) view(ctx context.Context) *clusterview.View {
 
 // viewOf is like view, for a response about a few volumes. Its cost hardly grows with the number of other volumes.
 func (s *Server) viewOf(ctx context.Context, ids ...layout.VolumeID) *clusterview.View {
+	return s.viewWith(ctx, termOf(ctx).Catalog.ViewOf(ids...))
+}
+
+// viewWith is like view, for a part of the catalog.
+func (s *Server) viewWith(ctx context.Context, volumes *catalog.View) *clusterview.View {
 	t := termOf(ctx)
-	volumes := t.Catalog.ViewOf(ids...)
 	var copies []layout.VolumeID
-	for _, v := range volumes.Volumes {
+	for _, v := range slices.Concat(volumes.Volumes, volumes.Trash) {
 		copies = append(copies, v.CopyID())
 	}
 	return clusterview.New(t.Topology.ViewOf(copies...), volumes, s.o.StartGrace).WithInventory(t.Inventory, s.o.Candidates).

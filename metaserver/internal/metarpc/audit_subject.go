@@ -107,7 +107,7 @@ func (t *activeTerm) snapshotName(volume string, cut uint64) string {
 // deletedName returns the name of the volume in the trash whose id is given as text, if there is one.
 func (t *activeTerm) deletedName(text string) string {
 	if id, err := strconv.ParseUint(text, 10, 64); err == nil {
-		for _, v := range t.Catalog.View().Trash {
+		for _, v := range t.Catalog.ViewOfTrash().Trash {
 			if uint64(v.ID) == id {
 				return v.Name
 			}

@@ -75,7 +75,7 @@ func (s *Server) View(ctx context.Context) (v *clusterview.View, hideNames bool)
 
 func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequest) (*metav1.ShowFiguresReply, error) {
 	t := termOf(ctx)
-	volumes := t.Catalog.View().Volumes
+	var volumes []*catalog.VolumeRecord
 	name := r.GetVolume()
 	if name != "" {
 		v, err := t.Catalog.Volumes.Find(name)
@@ -84,6 +84,8 @@ func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequ
 		}
 		volumes = []*catalog.VolumeRecord{v}
 		name = v.Name
+	} else {
+		volumes = t.Catalog.Volumes.List(nil)
 	}
 	if s := scopeOf(ctx); s != nil {
 		volumes = slices.DeleteFunc(volumes, func(v *catalog.VolumeRecord) bool { return !s.Covers(v.Name) })

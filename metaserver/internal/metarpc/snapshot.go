@@ -115,7 +115,7 @@ func (a *adminServer) ShowSnapshot(ctx context.Context, r *metav1.ShowSnapshotRe
 	if !r.GetNoSpace() {
 		out.Lost = countLost(ctx, snapshots.Version{Cut: rec.Cut, Map: rec.Map(v.Volume)}, rec.Lost, out.GetLost())
 	}
-	out.Together, out.Clones = together, clusterview.Clones(termOf(ctx).Catalog.View(), rec.Base())
+	out.Together, out.Clones = together, clusterview.Clones(termOf(ctx).Catalog.Volumes.List(nil), rec.Base())
 	return out, nil
 }
 

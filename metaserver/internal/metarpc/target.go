@@ -13,6 +13,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
+// targetMessage converts a target to its API message.
+func (a *adminServer) targetMessage(ctx context.Context, t *catalog.TargetRecord) *metav1.Target {
+	var ids []layout.VolumeID
+	for _, l := range t.LUNs {
+		ids = append(ids, l.Volume)
+	}
+	return a.s.viewOf(ctx, ids...).Target(t)
+}
+
 // changeTarget applies f to the target iqn, waits for the gateways, and returns the stored target.
 func (a *adminServer) changeTarget(ctx context.Context, iqn string, f func(*catalog.Catalog) (*catalog.TargetRecord, error)) (*metav1.Target, error) {
 	var t *catalog.TargetRecord
@@ -25,11 +34,7 @@ func (a *adminServer) changeTarget(ctx context.Context, iqn string, f func(*cata
 	}
 	var out *metav1.Target
 	if t != nil {
-		var ids []layout.VolumeID
-		for _, l := range t.LUNs {
-			ids = append(ids, l.Volume)
-		}
-		out = a.s.viewOf(ctx, ids...).Target(t)
+		out = a.targetMessage(ctx, t)
 	} else if out, err = a.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn}); err != nil {
 		return nil, err // an earlier attempt made the change
 	}
@@ -83,13 +88,11 @@ func (a *adminServer) ShowTarget(ctx context.Context, r *metav1.ShowTargetReques
 	if err != nil {
 		return nil, err
 	}
-	p := a.s.view(ctx)
-	for _, t := range p.Catalog.Targets {
-		if t.IQN == iqn {
-			return p.Target(t), nil
-		}
+	t := termOf(ctx).Catalog.Targets.Find(iqn)
+	if t == nil {
+		return nil, catalog.NoTarget(iqn)
 	}
-	return nil, catalog.NoTarget(iqn)
+	return a.targetMessage(ctx, t), nil
 }
 
 func (a *adminServer) DeleteTarget(ctx context.Context, r *metav1.DeleteTargetRequest) (*metav1.DeleteTargetReply, error) {

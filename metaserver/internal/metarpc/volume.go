@@ -45,10 +45,10 @@ func (a *adminServer) ListVolumes(ctx context.Context, r *metav1.ListVolumesRequ
 	}
 	out := &metav1.ListVolumesReply{After: r.GetAfter()}
 	if r.GetDeleted() {
-		p := a.s.view(ctx)
+		p := a.s.viewWith(ctx, t.Catalog.ViewOfTrash())
 		out.TrashKeepMs = uint64(t.Catalog.Trash.Keep().Milliseconds())
 		convert := each(func(v *catalog.VolumeRecord) *metav1.Volume { return p.Deleted(t.Catalog, v) })
-		out.Volumes, out.Next, err = page(r, slices.DeleteFunc(slices.Clone(p.Catalog.Trash), excluded), trashKey, convert)
+		out.Volumes, out.Next, err = page(r, slices.DeleteFunc(p.Catalog.Trash, excluded), trashKey, convert)
 		return out, err
 	}
 	convert := func(volumes []*catalog.VolumeRecord) (messages []*metav1.Volume) {
