@@ -274,7 +274,7 @@ type AdminClient interface {
 	// rules would keep too many snapshots. FAILED_PRECONDITION if the schedule would delete snapshots that are currently
 	// kept and delete_snapshots is not set.
 	SetSchedule(ctx context.Context, in *SetScheduleRequest, opts ...grpc.CallOption) (*ListSchedulesReply, error)
-	// ListSchedules lists all snapshot schedules.
+	// ListSchedules lists the snapshot schedules.
 	ListSchedules(ctx context.Context, in *ListSchedulesRequest, opts ...grpc.CallOption) (*ListSchedulesReply, error)
 	// DiffSnapshots returns the ranges that differ between two snapshots of a volume, one page per call.
 	//
@@ -2102,7 +2102,7 @@ type AdminServer interface {
 	// rules would keep too many snapshots. FAILED_PRECONDITION if the schedule would delete snapshots that are currently
 	// kept and delete_snapshots is not set.
 	SetSchedule(context.Context, *SetScheduleRequest) (*ListSchedulesReply, error)
-	// ListSchedules lists all snapshot schedules.
+	// ListSchedules lists the snapshot schedules.
 	ListSchedules(context.Context, *ListSchedulesRequest) (*ListSchedulesReply, error)
 	// DiffSnapshots returns the ranges that differ between two snapshots of a volume, one page per call.
 	//

@@ -1093,7 +1093,10 @@ func (x *SetScheduleRequest) GetSelector() *VolumeSelector {
 }
 
 type ListSchedulesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume, unless empty, restricts the reply to the schedule of the volume with this name, and the default schedules to
+	// their part for it. A metaserver of release 0.6.0 ignores it.
+	Volume        string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1126,6 +1129,13 @@ func (x *ListSchedulesRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListSchedulesRequest) Descriptor() ([]byte, []int) {
 	return file_api_meta_v1_snapshot_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ListSchedulesRequest) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
 }
 
 type ListSchedulesReply struct {
@@ -1717,8 +1727,9 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\x0edelete_backups\x18\xfc\x01 \x01(\bR\rdeleteBackups\x12\x1e\n" +
 	"\n" +
 	"no_backups\x18\xfd\x01 \x01(\bR\tnoBackups\x12;\n" +
-	"\bselector\x18\xde\x02 \x01(\v2\x1e.ashlar.meta.v1.VolumeSelectorR\bselector\"\x16\n" +
-	"\x14ListSchedulesRequest\"\xae\x02\n" +
+	"\bselector\x18\xde\x02 \x01(\v2\x1e.ashlar.meta.v1.VolumeSelectorR\bselector\".\n" +
+	"\x14ListSchedulesRequest\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume\"\xae\x02\n" +
 	"\x12ListSchedulesReply\x126\n" +
 	"\tschedules\x18\x01 \x03(\v2\x18.ashlar.meta.v1.ScheduleR\tschedules\x12\x1a\n" +
 	"\bexpiring\x18\x02 \x03(\tR\bexpiring\x12\x1a\n" +

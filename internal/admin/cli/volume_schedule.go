@@ -14,7 +14,7 @@ import (
 // addSchedule adds the schedule that applies to a volume, and the reason. A cluster without default schedules needs no
 // explanation for a volume that has none.
 func (inv *invocation) addSchedule(ctx context.Context, o *volumeOut) {
-	r, err := inv.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
+	r, err := inv.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{Volume: o.Name})
 	if err != nil {
 		inv.Err.Note("The schedule of the volume is not shown: %v", explainError(err, strings.Join(inv.Meta, ",")))
 		return

@@ -108,7 +108,7 @@ func volume(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
-	schedules, err := v.admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
+	schedules, err := v.admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{Volume: m.GetName()})
 	if err != nil {
 		return nil, err
 	}

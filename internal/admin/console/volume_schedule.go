@@ -25,7 +25,7 @@ func setSchedule(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	r, err := v.admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
+	r, err := v.admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{Volume: name})
 	if err != nil {
 		return "", err
 	}

@@ -165,15 +165,26 @@ type DefaultInfo struct {
 	snapshots.ScheduleInfo
 }
 
-// ListDefaults returns the default schedules, in order of precedence. A nil Backups has none.
-func (b *Backups) ListDefaults() []DefaultInfo {
+// ListDefaults returns the default schedules, in order of precedence. If volumes are given, it considers no others. A nil
+// Backups has none.
+func (b *Backups) ListDefaults(only ...layout.VolumeID) []DefaultInfo {
 	if b == nil {
 		return nil
 	}
 	b.mu.RLock()
 	defer b.mu.RUnlock()
+	volumes := b.o.Catalog.Volumes.Each()
+	if len(only) > 0 {
+		var records []*catalog.VolumeRecord
+		for _, id := range only {
+			if v := b.o.Catalog.Volumes.Record(id); v != nil && !v.Deleting {
+				records = append(records, v)
+			}
+		}
+		volumes = slices.Values(records)
+	}
 	selected := map[*Default][]*catalog.VolumeRecord{}
-	for v := range b.o.Catalog.Volumes.Each() {
+	for v := range volumes {
 		if d := b.lookup(v).selected; d != nil {
 			selected[d] = append(selected[d], v)
 		}

@@ -218,3 +218,26 @@ func TestIdleSecondsMatchNoSelector(t *testing.T) {
 		})
 	}
 }
+
+// The list for one volume has the same default schedules as the whole list, and looks up no other volume.
+func TestDefaultsOfOneVolume(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		for _, selector := range []string{"tier=0", "tier=1"} {
+			must(r.SetDefault(r.ctx, hourlyDefault(selector, "1")))(t)
+		}
+		for n := range 4 {
+			r.volume(fmt.Sprint("v", n))
+			must(r.cat.Volumes.Label(r.ctx, fmt.Sprint("v", n), map[string]string{"tier": fmt.Sprint(n % 2)}, nil))(t)
+		}
+		id := r.named("v3").ID
+		got := r.ListDefaults(id)
+		if len(got) != 2 || len(got[0].Names) != 0 || !slices.Equal(got[1].Names, []string{"v3"}) {
+			t.Errorf("the default schedules for v3: %+v", got)
+		}
+		if own := r.cat.Snapshots.Schedules.ListOf(id); len(own) != 1 || !own[0].Follows() || !slices.Equal(own[0].Names, []string{"v3"}) {
+			t.Errorf("the schedule of v3: %+v", own)
+		}
+	})
+}

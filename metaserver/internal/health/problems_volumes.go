@@ -82,13 +82,11 @@ func (p *problems) accessProblems(cat *catalog.Catalog) {
 // workProblems raises the alarms about failing snapshot schedules and stuck tasks on volumes.
 func (p *problems) workProblems(cat *catalog.Catalog) {
 	failing, stuck := 0, 0
-	for _, c := range cat.Snapshots.Schedules.List() {
-		if c.Failure != "" {
-			failing++
-			if failing <= listMax {
-				p.raise(alarm.ScheduleFails, alarm.With{"volumes": format.Few(c.Names, listMax), "cause": c.Failure})
-				p.about("volume", c.Names...)
-			}
+	for _, c := range cat.Snapshots.Schedules.ListFailing() {
+		failing++
+		if failing <= listMax {
+			p.raise(alarm.ScheduleFails, alarm.With{"volumes": format.Few(c.Names, listMax), "cause": c.Failure})
+			p.about("volume", c.Names...)
 		}
 	}
 	if failing > listMax {

@@ -3,13 +3,16 @@ package metarpc
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
 
-// TestCostOfShowingOne: the work to show a target, the trash or the figures of a volume does not grow with the other volumes.
+// TestCostOfShowingOne: the work to show a target, the trash, or the figures or schedule of a volume does not grow with
+// the other volumes.
 func TestCostOfShowingOne(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -24,6 +27,10 @@ func TestCostOfShowingOne(t *testing.T) {
 			w.must(err)
 			_, err = cat.Targets.MapVolumes(w.ctx, group, volumes, catalog.MapOptions{})
 			w.must(err)
+			for _, name := range volumes {
+				_, err = cat.Snapshots.Schedules.Set(w.ctx, &snapshots.ScheduleRequest{Volumes: []string{name}, Every: time.Hour, Keep: "24h"})
+				w.must(err)
+			}
 		}
 		calls := map[string]func() (right bool, err error){
 			"ShowTarget": func() (bool, error) {
@@ -34,6 +41,11 @@ func TestCostOfShowingOne(t *testing.T) {
 				r, err := a.ListVolumes(w.ctx, &metav1.ListVolumesRequest{Deleted: true})
 				return len(r.GetVolumes()) == 0, err
 			},
+			"ListSchedules": func() (bool, error) {
+				r, err := a.ListSchedules(w.ctx, &metav1.ListSchedulesRequest{Volume: "small0"})
+				return len(r.GetSchedules()) == 1, err
+			},
+			"ListFailing": func() (bool, error) { return len(cat.Snapshots.Schedules.ListFailing()) == 0, nil },
 			"ShowFigures": func() (bool, error) {
 				r, err := a.ShowFigures(w.ctx, &metav1.ShowFiguresRequest{Volume: "small0"})
 				return len(r.GetVolumes()) == 1, err

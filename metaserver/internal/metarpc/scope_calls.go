@@ -64,7 +64,7 @@ var limitedCalls = map[string]limitedCall{
 	metav1.Admin_ListSnapshots_FullMethodName:  allow(byVolume, replyFilter.snapshots),
 	metav1.Admin_ShowSnapshot_FullMethodName:   allow(byVolume, replyFilter.snapshot),
 	metav1.Admin_DeleteSnapshot_FullMethodName: allow(byVolumes, unfiltered).unless(forcedDeletion),
-	metav1.Admin_ListSchedules_FullMethodName:  allow(noVolume, replyFilter.schedules),
+	metav1.Admin_ListSchedules_FullMethodName:  allow(byVolume, replyFilter.schedules),
 	metav1.Admin_DiffSnapshots_FullMethodName:  allow(byID, unfiltered),
 
 	metav1.Admin_ReadSnapshot_FullMethodName: allow(byID, unfiltered),

@@ -184,8 +184,7 @@ func (a *adminServer) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequ
 			first = v.ID
 		}
 	}
-	others := func(c snapshots.ScheduleInfo) bool { return !slices.Contains(c.Volumes, first) }
-	out := clusterview.Schedules(slices.DeleteFunc(s.List(), others))
+	out := clusterview.Schedules(s.ListOf(first))
 	unrelated := func(d backups.DefaultInfo) bool {
 		return !slices.ContainsFunc(p.Volumes, func(name string) bool { return slices.Contains(d.Names, name) })
 	}
@@ -196,8 +195,18 @@ func (a *adminServer) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequ
 }
 
 // ListSchedules implements metav1.AdminServer.
-func (a *adminServer) ListSchedules(ctx context.Context, _ *metav1.ListSchedulesRequest) (*metav1.ListSchedulesReply, error) {
-	out := clusterview.Schedules(termOf(ctx).Catalog.Snapshots.Schedules.List())
-	clusterview.AddDefaults(out, termOf(ctx).VolumeBackups.ListDefaults())
+func (a *adminServer) ListSchedules(ctx context.Context, r *metav1.ListSchedulesRequest) (*metav1.ListSchedulesReply, error) {
+	t := termOf(ctx)
+	if r.GetVolume() == "" {
+		out := clusterview.Schedules(t.Catalog.Snapshots.Schedules.List())
+		clusterview.AddDefaults(out, t.VolumeBackups.ListDefaults())
+		return out, nil
+	}
+	v, err := t.Catalog.Volumes.Find(r.GetVolume())
+	if err != nil {
+		return nil, err
+	}
+	out := clusterview.Schedules(t.Catalog.Snapshots.Schedules.ListOf(v.ID))
+	clusterview.AddDefaults(out, t.VolumeBackups.ListDefaults(v.ID))
 	return out, nil
 }

@@ -351,8 +351,33 @@ type ScheduleInfo struct {
 func (cs *Schedules) List() []ScheduleInfo {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
-	var out []ScheduleInfo
-	for c := range cs.All() {
+	return cs.describe(slices.Collect(cs.All()))
+}
+
+// ListOf is like List, for the schedule of one volume.
+func (cs *Schedules) ListOf(id layout.VolumeID) []ScheduleInfo {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	if c := cs.Of(id); c != nil {
+		return cs.describe([]*Schedule{c})
+	}
+	return nil
+}
+
+// ListFailing is like List, for the schedules with a Failure.
+func (cs *Schedules) ListFailing() []ScheduleInfo {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	if len(cs.mu.failed) == 0 {
+		return nil
+	}
+	failed := slices.DeleteFunc(slices.Collect(cs.All()), func(c *Schedule) bool { return cs.mu.failed[c.ID].why == "" })
+	return slices.DeleteFunc(cs.describe(failed), func(c ScheduleInfo) bool { return c.Failure == "" })
+}
+
+// describe returns the entries of List for some schedules. The caller holds the lock.
+func (cs *Schedules) describe(schedules []*Schedule) (out []ScheduleInfo) {
+	for _, c := range schedules {
 		info := ScheduleInfo{Schedule: c, Names: cs.names(c), Due: cs.Next(c, cs.s.o.Now()), Paused: cs.Paused(c)}
 		if r := cs.newest(c); r != nil && c.LastUnixMs != 0 {
 			info.NewestUnixMs = r.CreatedUnixMs
