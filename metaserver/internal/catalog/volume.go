@@ -180,6 +180,7 @@ type Volumes struct {
 		names         map[string]layout.VolumeID   // excludes volumes being deleted
 		naas          map[[16]byte]layout.VolumeID // has the same volumes as names
 		sorted        []*VolumeRecord              // has the same volumes as records, in the order of compareVolumes
+		serials       map[string]int               // counts the records with each serial number, including the trash
 	}
 }
 
@@ -189,6 +190,7 @@ func newVolumes(cat *Catalog) *Volumes {
 	vs.mu.records = map[layout.VolumeID]*VolumeRecord{}
 	vs.mu.names = map[string]layout.VolumeID{}
 	vs.mu.naas = map[[16]byte]layout.VolumeID{}
+	vs.mu.serials = map[string]int{}
 	return vs
 }
 
@@ -242,6 +244,8 @@ func (vs *Volumes) write(x *metastore.Tx, v *VolumeRecord) {
 // setLocked replaces the record of a volume in memory.
 func (vs *Volumes) setLocked(v *VolumeRecord) {
 	vs.cat.followLocked(vs.any(v.ID), v)
+	vs.releaseSerialLocked(vs.any(v.ID))
+	vs.mu.serials[v.Serial]++
 	if old := vs.mu.records[v.ID]; old != nil && vs.mu.names[old.Name] == v.ID {
 		delete(vs.mu.names, old.Name)
 	}
@@ -260,6 +264,17 @@ func (vs *Volumes) setLocked(v *VolumeRecord) {
 	vs.cat.revoker.set(Revocation{ID: v.ID, Copy: v.Copy, Name: v.Name, Access: v.Access, Deleting: v.Deleting, Copysets: v.Pending})
 }
 
+// releaseSerialLocked stops counting the serial number of a record, which may be nil.
+func (vs *Volumes) releaseSerialLocked(old *VolumeRecord) {
+	if old == nil {
+		return
+	}
+	vs.mu.serials[old.Serial]--
+	if vs.mu.serials[old.Serial] == 0 {
+		delete(vs.mu.serials, old.Serial)
+	}
+}
+
 // forget adds the removal of a volume's record to x.
 func (vs *Volumes) forget(x *metastore.Tx, id layout.VolumeID) {
 	x.Delete(volumeTable, key(uint64(id)))
@@ -267,6 +282,7 @@ func (vs *Volumes) forget(x *metastore.Tx, id layout.VolumeID) {
 		vs.cat.changes.volumes[id] = true
 		vs.cat.Describer.changed(id)
 		vs.sortLocked(vs.get(id), nil)
+		vs.releaseSerialLocked(vs.get(id))
 		delete(vs.mu.records, id)
 		vs.cat.Snapshots.ForgetCopy(id)
 	})
@@ -459,11 +475,7 @@ func (vs *Volumes) identity() ([16]byte, string) {
 		binary.BigEndian.PutUint32(id[:4], head)
 		id = naa.WithLargeUnmap(id)
 		serial := hex.EncodeToString(id[8:])
-		taken := false
-		for v := range vs.all() {
-			taken = taken || v.Serial == serial
-		}
-		if !taken {
+		if vs.mu.serials[serial] == 0 {
 			return id, serial
 		}
 	}
