@@ -196,7 +196,7 @@ test-deps: ## install what test-all needs: Debian packages, pinned tools and a t
 
 # test/bench/README.md describes them, and their ARGS. io measures the data path against Debian's tgt.
 NAME = io
-PROGRAM_BENCHMARKS = scale snapshots clones rebuild backup fill handover
+PROGRAM_BENCHMARKS = features scale snapshots clones rebuild backup fill handover
 BENCHMARKS = io engine parts large scheduler $(PROGRAM_BENCHMARKS)
 .PHONY: bench $(addprefix bench-,$(BENCHMARKS))
 bench: ## measure the data path, or another part (NAME=engine, backup, rebuild, …: see test/bench/README.md)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
+	"github.com/ashlar-storage/ashlar/test/bench/internal/harness"
 )
 
 const (
@@ -20,8 +20,6 @@ const (
 	blockBytes    = 4096
 	// sessionsPerName is the number of sessions of one host in this run.
 	sessionsPerName = 100
-	// sessionsPerAddress is the number of sessions from one address.
-	sessionsPerAddress = 500
 )
 
 // host is a session that is ready for use.
@@ -29,18 +27,8 @@ type host struct{ *wire.Host }
 
 // login opens session n of a host.
 func login(ctx context.Context, portal, target string, n int) (*host, error) {
-	l := wire.Login{Initiator: fmt.Sprintf("%s-%d", initiatorName, n/sessionsPerName), Target: target, ISID: [6]byte{0x80, 0, 0, 1, byte(n >> 8), byte(n)}}
-	c, err := wire.DialFrom(ctx, net.IPv4(127, 0, 0, byte(2+n/sessionsPerAddress)), portal)
+	h, err := harness.Login(ctx, portal, target, fmt.Sprintf("%s-%d", initiatorName, n/sessionsPerName), n)
 	if err != nil {
-		return nil, err
-	}
-	h := wire.NewHost(c, 1)
-	if err := h.Login(l); err != nil {
-		c.Close()
-		return nil, err
-	}
-	if err := h.Ready(); err != nil {
-		h.Close()
 		return nil, err
 	}
 	return &host{h}, nil

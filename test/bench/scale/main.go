@@ -109,7 +109,6 @@ type bench struct {
 }
 
 func targetName(n int) string { return fmt.Sprintf("iqn.2026-12.dev.ashlar:scale-%05d", n) }
-func volumeName(n int) string { return fmt.Sprintf("scale-%06d", n) }
 
 // volumes makes the cluster have n volumes and measures it.
 func (b *bench) volumes(ctx context.Context, n int) error {
@@ -166,7 +165,7 @@ func (b *bench) target(ctx context.Context, t, luns int) error {
 		return err
 	}
 	for l := range luns {
-		name := volumeName(t*lunsPerTarget + l)
+		name := harness.VolumeName(t*lunsPerTarget + l)
 		if _, err := b.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: name, Size: 1 << 30}); err != nil {
 			return err
 		}
@@ -187,7 +186,7 @@ func (b *bench) remap(ctx context.Context, on bool) error {
 		_, err := b.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: b.c.Target, Lun: lun, Confirmed: new(true)})
 		return err
 	}
-	t, err := b.admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: b.c.Target, Lun: lun, Volume: volumeName(0)})
+	t, err := b.admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: b.c.Target, Lun: lun, Volume: harness.VolumeName(0)})
 	if err == nil && len(t.GetPendingGateways()) > 0 {
 		err = fmt.Errorf("gateways %v did not confirm", t.GetPendingGateways())
 	}

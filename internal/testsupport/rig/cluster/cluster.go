@@ -232,6 +232,9 @@ func (c *Cluster) Console() (url string) {
 	return url
 }
 
+// ConsolePID is the pid of "ashlar dev" itself, which serves the console.
+func (c *Cluster) ConsolePID() int { return c.cmd.Process.Pid }
+
 // URL is the demo logical unit at gateway n (from 0).
 func (c *Cluster) URL(n int) string {
 	return fmt.Sprintf("iscsi://%s/%s/%d", c.Portals[n], c.Target, c.LUN)

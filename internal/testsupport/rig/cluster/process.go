@@ -8,9 +8,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Running reports whether a process exists and may hold resources. A killed process becomes a zombie immediately, but
@@ -46,23 +47,16 @@ func startedAfter(pid int, moment time.Time) bool {
 
 // CPU returns the user and system CPU time that the processes have used, including that of exited threads.
 func CPU(pids []int) (time.Duration, error) {
-	var ticks int64
+	var total time.Duration
 	for _, pid := range pids {
-		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil {
-			return 0, err
+		var t unix.Timespec
+		clock := ^int32(pid)<<3 | 2 // as clock_getcpuclockid(3) computes it; /proc/PID/stat has only steps of 10 ms
+		if err := unix.ClockGettime(clock, &t); err != nil {
+			return 0, fmt.Errorf("CPU time of pid %d: %w", pid, err)
 		}
-		f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
-		for _, i := range []int{11, 12} { // utime, stime (proc(5) 14 and 15)
-			n, err := strconv.ParseInt(f[i], 10, 64)
-			if err != nil {
-				return 0, err
-			}
-			ticks += n
-		}
+		total += time.Duration(t.Nano())
 	}
-	const ticksPerSecond = 100 // USER_HZ on Linux
-	return time.Duration(ticks) * time.Second / ticksPerSecond, nil
+	return total, nil
 }
 
 // awaitGone waits until none of the processes runs.
