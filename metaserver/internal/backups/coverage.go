@@ -146,10 +146,12 @@ func (b *Backups) Coverage() (out Coverage) {
 		if b.o.Catalog.Rests(v) {
 			continue
 		}
-		if b.lookup(v).obstacle != (gap{}) {
+		chosen := b.lookup(v)
+		if chosen.obstacle != (gap{}) {
 			out.Blocked = append(out.Blocked, v.Name)
 		}
-		if writable && slices.Contains([]string{apistate.GapNoSchedule, apistate.GapSnapshotsOnly, apistate.GapBlocked}, b.gapOf(v)) {
+		covered := chosen.schedule != nil && chosen.schedule.Backup != nil
+		if writable && !covered && slices.Contains([]string{apistate.GapNoSchedule, apistate.GapSnapshotsOnly, apistate.GapBlocked}, b.gapOf(v)) {
 			out.Uncovered = append(out.Uncovered, v.Name)
 		}
 	}

@@ -241,3 +241,27 @@ func TestDefaultsOfOneVolume(t *testing.T) {
 		}
 	})
 }
+
+// Each status observes all schedules, and with a default schedule there is one for each volume.
+func TestCostOfHealthySchedules(t *testing.T) {
+	const volumes, allocationsEach = 100, 14
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		must(r.SetDefault(r.ctx, hourlyDefault("", "1")))(t)
+		r.await("the first backups", func() bool { return len(r.ids("db", false)) > 0 && len(r.ids("log", false)) > 0 })
+		observe := func() float64 {
+			return testing.AllocsPerRun(10, func() {
+				if h, c := r.Health(), r.Coverage(); h.count()+len(c.Uncovered)+len(c.Blocked) > 0 {
+					t.Fatalf("%+v, %+v", h, c)
+				}
+			})
+		}
+		before := observe()
+		for n := range volumes {
+			r.volume(fmt.Sprint("v", n))
+		}
+		if each := (observe() - before) / volumes; each > allocationsEach {
+			t.Errorf("%.1f allocations for each volume", each)
+		}
+	})
+}

@@ -114,10 +114,14 @@ func (b *Backups) Health() (h Health) {
 	for _, j := range b.o.Jobs.List(false) {
 		o.shown[j.GetId()] = j
 	}
-	var schedules []*snapshots.Schedule
+	type active struct {
+		*snapshots.Schedule
+		volumes []*catalog.VolumeRecord
+	}
+	var schedules []active
 	for c := range b.o.Catalog.Snapshots.Schedules.All() {
-		if len(b.volumesOf(c)) > 0 {
-			schedules = append(schedules, c)
+		if volumes := b.volumesOf(c); len(volumes) > 0 {
+			schedules = append(schedules, active{c, volumes})
 		}
 	}
 	need := needsWorker(len(schedules) > 0, len(standbys) > 0, len(o.shown) > 0)
@@ -140,7 +144,7 @@ func (b *Backups) Health() (h Health) {
 		}
 	}
 	for _, c := range schedules {
-		o.schedule(&h, c)
+		o.schedule(&h, c.Schedule, c.volumes)
 	}
 	o.waitingJobs(&h)
 	for _, list := range [][]Problem{h.Failing, h.Overdue} {
@@ -222,16 +226,15 @@ func (b *Backups) late(c *snapshots.Schedule, v *catalog.VolumeRecord) bool {
 }
 
 // schedule adds the problem of a schedule with backups to h, if it has one.
-func (o *observation) schedule(h *Health, c *snapshots.Schedule) {
+func (o *observation) schedule(h *Health, c *snapshots.Schedule, volumes []*catalog.VolumeRecord) {
 	l := o.list(c.Backup.Repository)
 	late := false
 	p := Problem{Repository: l.repository, LastUnixMs: o.now.UnixMilli()}
 	if _, err := o.o.Jobs.Repositories.FindWritable(l.repository); err != nil {
 		p.Cause = err.Error()
 	}
-	for _, v := range o.volumesOf(c) {
+	for _, v := range volumes {
 		family := Family(v)
-		p.addVolume(l, v)
 		late = late || o.late(c, v)
 		if f := l.families[family].Failure; f.Scheduled && f.Count > 1 {
 			p.Cause = cmp.Or(p.Cause, f.Text)
@@ -242,6 +245,12 @@ func (o *observation) schedule(h *Health, c *snapshots.Schedule) {
 			}
 			o.scheduled[j.ID] = true
 		}
+	}
+	if !late && p.Cause == "" && p.Job == nil { // as for nearly all schedules, none of the conditions holds
+		return
+	}
+	for _, v := range volumes {
+		p.addVolume(l, v)
 	}
 	running := p.Job != nil && p.Job.GetError() == ""
 	unclaimed := slices.ContainsFunc(h.Unclaimed, func(p Problem) bool { return p.Repository == l.repository })

@@ -68,8 +68,10 @@ func (c *Schedule) location() *time.Location {
 // Next returns when the next snapshot is due. Each period gets one snapshot; missed periods are not made up. After the clock
 // has gone back, the periods that it repeats get one again.
 func (c *Schedule) Next(now time.Time) time.Time {
-	last := time.UnixMilli(c.LastUnixMs)
-	if next := c.After(last); c.LastUnixMs != 0 && now.Before(next) && !c.wentBack(now) {
+	if c.LastUnixMs == 0 {
+		return now
+	}
+	if next := c.After(time.UnixMilli(c.LastUnixMs)); now.Before(next) && !c.wentBack(now) {
 		return next
 	}
 	return now
