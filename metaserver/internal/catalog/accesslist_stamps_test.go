@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -246,6 +248,83 @@ func TestDenyAfterRestore(t *testing.T) {
 			if got := r.hosts(); got != "[host]" {
 				t.Errorf("after a later description, the hosts are %q", got)
 			}
+		}
+	})
+}
+
+// newSealingRig returns a rig that can store CHAP secrets.
+func newSealingRig(t *testing.T) *rig {
+	r := newMappedRig(t)
+	sealer, err := seal.New(bytes.Repeat([]byte{1}, 32))
+	r.must(err)
+	r.Targets.secrets.Sealer = sealer
+	return r
+}
+
+// suspend suspends all entries of a target, like a description with an unknown revocation.
+func (r *rig) suspend(iqn string) {
+	r.must(r.w.Update(r.t.Context(), func(x *metastore.Tx) error {
+		t := r.Targets.get(iqn).clone()
+		t.List.Missed = r.Describer.stamp()
+		r.Targets.put(x, t)
+		return nil
+	}))
+}
+
+// TestSuspendedSecrets: a secret passes on to a new entry only from one that is not suspended. An entry that is allowed again keeps its own.
+func TestSuspendedSecrets(t *testing.T) {
+	t.Parallel()
+	const first, second = groupIQN + "1", groupIQN + "2"
+	for name, c := range map[string]struct {
+		credentials Grant
+		then        HostsRequest
+	}{
+		"the host in another group": {Grant{}, HostsRequest{Target: second, Create: true, Hosts: []Host{{Initiator: hostIQN}}}},
+		"another host in the group": {Grant{ChapUser: "all", ChapSecret: "twelve bytes"}, HostsRequest{Target: first, Hosts: []Host{{Initiator: hostIQN + "1"}}}},
+		"a group without CHAP":      {Grant{Replace: true}, HostsRequest{Target: first, Hosts: []Host{{Initiator: hostIQN + "1"}}}},
+	} {
+		for _, suspended := range []bool{false, true} {
+			simnet.Test(t, func(t *testing.T) {
+				r := newSealingRig(t)
+				secretAfter := func(q HostsRequest) string {
+					target, err := r.Targets.AllowHosts(t.Context(), &q)
+					r.must(err)
+					g, err := r.Targets.OpenGrant(target.IQN, *target.entry(q.Hosts[0].Initiator))
+					r.must(err)
+					return g.ChapSecret
+				}
+				host := []Host{{Initiator: hostIQN}}
+				old := secretAfter(HostsRequest{Target: first, Create: true, Hosts: host, Credentials: c.credentials})
+				if suspended {
+					r.suspend(first)
+				}
+				if passed := secretAfter(c.then) == old; passed == suspended {
+					t.Errorf("%s, suspended %v: the new entry has the old secret: %v", name, suspended, passed)
+				}
+				if secretAfter(HostsRequest{Target: first, Hosts: host}) != old {
+					t.Errorf("%s, suspended %v: allowing the host again has changed its secret", name, suspended)
+				}
+			})
+		}
+	}
+}
+
+// TestSuspendedBinding: binding the host again admits it.
+func TestSuspendedBinding(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newSealingRig(t)
+		bind := func(volume string) BindResult {
+			q := hostRequest(volume, "h")
+			q.Generate, q.PerHost, q.Limited = true, true, true
+			out, err := r.Targets.Bind(t.Context(), q)
+			r.must(err)
+			return out
+		}
+		first := bind("a")
+		r.suspend(first.Target.IQN)
+		if again := bind("a"); again.Target.Suspends(again.Entry) || again.Secret != first.Secret {
+			t.Error("the entry is still suspended, or has another secret")
 		}
 	})
 }

@@ -68,7 +68,7 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 	if err != nil {
 		return err
 	}
-	if old == nil || v.Restore.Hold || !ts.holds(t.IQN, old, &g) { // a new Stamp keeps the entry from being replaced
+	if old == nil || v.Restore.Hold || t.Suspends(*old) || !ts.holds(t.IQN, old, &g) { // a new Stamp keeps the entry from being replaced
 		if err := ts.allow(x, t, &g); err != nil {
 			return err
 		}
@@ -174,7 +174,8 @@ func (ts *Targets) generate(g *Grant, q *BindRequest, t *TargetRecord) error {
 	if s := ts.cat.scope; s != nil && q.PerHost && q.Grant.Name != "" {
 		for _, v := range ts.cat.Volumes.covered(s) {
 			other := cmp.Or(ts.get(v.BindingTarget()), &TargetRecord{})
-			if i, found := other.search(g.Name); found && other.Grants[i].Binding.Generated && ts.cat.coversLUNs(s, other) {
+			i, found := other.search(g.Name)
+			if found && other.Grants[i].Binding.Generated && !other.Suspends(other.Grants[i]) && ts.cat.coversLUNs(s, other) {
 				siblings = append(siblings, other)
 			}
 		}

@@ -140,7 +140,7 @@ func (g *Grant) inherit(from *Grant) {
 
 // commonCredentials returns the credentials that all entries of t have, which may be none. It returns nil if t has no
 // entry, if they differ, or if they are generated, because a generated secret belongs to one host. Nor does a lack of CHAP
-// pass on, unless a request has chosen it.
+// pass on, unless a request has chosen it, or anything from a suspended entry, which may have been revoked.
 func (ts *Targets) commonCredentials(t *TargetRecord) *Grant {
 	var common *Grant
 	for _, sealed := range t.Grants {
@@ -148,7 +148,7 @@ func (ts *Targets) commonCredentials(t *TargetRecord) *Grant {
 		credentials := &Grant{}
 		credentials.inherit(&g)
 		unchosen := sealed.ChapUser == "" && !sealed.NoCHAP
-		if err != nil || unchosen || g.Generated || common != nil && *common != *credentials {
+		if err != nil || unchosen || g.Generated || t.Suspends(sealed) || common != nil && *common != *credentials {
 			return nil
 		}
 		common = credentials
@@ -187,7 +187,8 @@ type hostIndex struct {
 	// names maps initiators to readable names, and owners maps readable names to the entries that have them.
 	names  map[string]string
 	owners map[string]nameOwner
-	// generated maps initiators to the targets in which they have a generated secret.
+	// generated maps initiators to the targets in which they have a generated secret. That of a suspended entry may have been
+	// revoked, so it counts only for the entry itself.
 	generated map[string][]*TargetRecord
 }
 
@@ -196,16 +197,16 @@ type nameOwner struct{ initiator, target string }
 // knownHosts indexes all targets. Where they disagree, first wins. The caller holds the turn or the lock.
 func (ts *Targets) knownHosts(first *TargetRecord) *hostIndex {
 	known := &hostIndex{names: map[string]string{}, owners: map[string]nameOwner{}, generated: map[string][]*TargetRecord{}}
-	known.add(first)
+	known.add(first, true)
 	for _, iqn := range slices.Sorted(maps.Keys(ts.mu.targets)) {
-		known.add(ts.mu.targets[iqn])
+		known.add(ts.mu.targets[iqn], false)
 	}
 	return known
 }
 
-func (k *hostIndex) add(t *TargetRecord) {
+func (k *hostIndex) add(t *TargetRecord, changing bool) {
 	for _, g := range t.Grants {
-		if g.Generated {
+		if g.Generated && (changing || !t.Suspends(g)) {
 			k.generated[g.Name] = append(k.generated[g.Name], t)
 		}
 		if g.HostName != "" {
