@@ -2,6 +2,9 @@ package scenario
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -46,6 +49,21 @@ func (r *rack) wantAdmitted(hosts ...string) {
 	}
 }
 
+// applyLeavesSuspended checks that apply mentions suspended hosts, and refuses a change that would admit one.
+func (r *rack) applyLeavesSuspended() {
+	r.t.Helper()
+	file := filepath.Join(r.t.TempDir(), "site.yaml")
+	write := func(name string) {
+		must(r.t, os.WriteFile(file, fmt.Appendf(nil, "host-groups: {%q: {hosts: {%q: %s}}}", groupTarget, hostName+".denied", name), 0o600))
+	}
+	write("denied")
+	if got := r.try("apply " + file); got.Err != nil || !strings.Contains(got.Stderr, "suspended") {
+		r.t.Errorf("apply: %s", got.Output)
+	}
+	write("renamed")
+	r.refused("apply "+file, "is suspended")
+}
+
 // TestRestoreOfGroup: the access list of a group returns from its oldest volumes, without an alarm.
 func TestRestoreOfGroup(t *testing.T) {
 	scenario(t, func(t *testing.T) {
@@ -73,7 +91,19 @@ func TestRestoreWithoutList(t *testing.T) {
 			t.Errorf("the alarm says %q", a.GetText())
 		}
 		r.wantAdmitted()
+		r.applyLeavesSuspended()
+		r.wantAdmitted()
 		r.run("target allow %s --host kept", groupTarget)
 		r.wantAdmitted(".kept")
+		shown := r.run("target show %s", groupTarget)
+		for _, line := range []string{`(?m)^Allowed: +kept=`, `(?m)^Suspended: +denied=`} {
+			if !regexp.MustCompile(line).MatchString(shown) {
+				t.Errorf("target show has no line like %s", line)
+			}
+		}
+		listed := r.run("target hosts")
+		if !regexp.MustCompile(`(?m)^denied .* -$`).MatchString(listed) || !regexp.MustCompile(`(?m)^kept .* v4$`).MatchString(listed) {
+			t.Error("target hosts does not list the group's volumes for only the allowed host")
+		}
 	})
 }

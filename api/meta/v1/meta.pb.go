@@ -2091,6 +2091,9 @@ type Initiator struct {
 	Host string `protobuf:"bytes,400,opt,name=host,proto3" json:"host,omitempty"`
 	// chap_generated means that ShowHostSecrets returns the secret. Requests ignore it.
 	ChapGenerated bool `protobuf:"varint,401,opt,name=chap_generated,json=chapGenerated,proto3" json:"chap_generated,omitempty"`
+	// suspended means that the entry admits no host, because it may have been revoked since a restored metadata backup. Allowing the
+	// host again ends that. Requests ignore it.
+	Suspended     bool `protobuf:"varint,402,opt,name=suspended,proto3" json:"suspended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2191,6 +2194,13 @@ func (x *Initiator) GetHost() string {
 func (x *Initiator) GetChapGenerated() bool {
 	if x != nil {
 		return x.ChapGenerated
+	}
+	return false
+}
+
+func (x *Initiator) GetSuspended() bool {
+	if x != nil {
+		return x.Suspended
 	}
 	return false
 }
@@ -10857,7 +10867,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x03lun\x18\x01 \x01(\rR\x03lun\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\tR\x06volume\x12\x1b\n" +
 	"\tvolume_id\x18\x03 \x01(\x04R\bvolumeId\x12\x1b\n" +
-	"\tread_only\x18\x04 \x01(\bR\breadOnly\"\xc8\x02\n" +
+	"\tread_only\x18\x04 \x01(\bR\breadOnly\"\xe7\x02\n" +
 	"\tInitiator\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tchap_user\x18\x02 \x01(\tR\bchapUser\x12\x1f\n" +
@@ -10870,7 +10880,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rchap_rotating\x18\a \x01(\bR\fchapRotating\x12\x19\n" +
 	"\abinding\x18\xca\x02 \x01(\x04R\abinding\x12\x13\n" +
 	"\x04host\x18\x90\x03 \x01(\tR\x04host\x12&\n" +
-	"\x0echap_generated\x18\x91\x03 \x01(\bR\rchapGenerated\"'\n" +
+	"\x0echap_generated\x18\x91\x03 \x01(\bR\rchapGenerated\x12\x1d\n" +
+	"\tsuspended\x18\x92\x03 \x01(\bR\tsuspended\"'\n" +
 	"\x13CreateTargetRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\"B\n" +
 	"\x12ListTargetsRequest\x12\x15\n" +

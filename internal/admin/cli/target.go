@@ -47,6 +47,8 @@ type initiatorOut struct {
 	// Host is the readable name.
 	Host          string `json:"host,omitempty"`
 	ChapGenerated bool   `json:"chap_generated,omitempty"`
+	// Suspended means that the entry admits no host until it is allowed again, after a metadata restore.
+	Suspended bool `json:"suspended,omitempty"`
 }
 
 type redirectOut struct {
@@ -87,7 +89,11 @@ func (inv *invocation) showTarget(o targetOut) error {
 			writeField(w, fmt.Sprintf("LUN %d", l.LUN), l.Volume+note)
 		}
 		for _, i := range slices.SortedStableFunc(slices.Values(o.Initiators), func(a, b initiatorOut) int { return strings.Compare(a.Host, b.Host) }) {
-			writeField(w, "Allowed", i.text())
+			if i.Suspended {
+				writeField(w, "Suspended", i.text())
+			} else {
+				writeField(w, "Allowed", i.text())
+			}
 		}
 		if len(o.Initiators) == 0 {
 			writeField(w, "Allowed", "no initiator: see ashlar target allow")
@@ -127,7 +133,7 @@ func (o *targetOut) absentHosts() []string {
 	for _, i := range o.Initiators {
 		loggedIn := slices.ContainsFunc(o.Sessions, func(s sessionOut) bool { return s.Initiator == i.Name })
 		inGroup := i.Name != "*" && (o.Name != "" || i.Host != "")
-		if len(o.Sessions) > 0 && inGroup && !loggedIn {
+		if len(o.Sessions) > 0 && inGroup && !loggedIn && !i.Suspended {
 			absent = append(absent, cmp.Or(i.Host, i.Name))
 		}
 	}

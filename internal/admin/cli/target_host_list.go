@@ -70,7 +70,11 @@ func collectHosts(targets []*metav1.Target, sessions []*metav1.Session) []*clust
 	for _, t := range targets {
 		volumesOf[t.GetIqn()] = collect(t.GetLuns(), (*metav1.LUN).GetVolume)
 		for _, i := range t.GetInitiators() {
-			add(i.GetName(), i.GetHost(), volumesOf[t.GetIqn()])
+			if i.GetSuspended() {
+				add(i.GetName(), i.GetHost(), nil)
+			} else {
+				add(i.GetName(), i.GetHost(), volumesOf[t.GetIqn()])
+			}
 		}
 	}
 	for _, s := range sessions {

@@ -157,6 +157,9 @@ func renameHost(ctx context.Context, v *visit) (string, error) {
 	if entry == nil {
 		return "", errors.New("this host is no longer in the group")
 	}
+	if entry.GetSuspended() {
+		return "", errors.New("this host is suspended since a metadata restore, and renaming would admit it: first add it again, or remove it")
+	}
 	renamed := &metav1.Host{Initiator: entry.GetName(), Name: v.Field("new-name")}
 	t, err = v.admin.AllowHosts(ctx, &metav1.AllowHostsRequest{Iqn: t.GetIqn(), Hosts: []*metav1.Host{renamed}, Confirmed: new(false)})
 	return targetChanged(t, "host-renamed"), err

@@ -69,6 +69,18 @@ func TestAddHosts(t *testing.T) {
 	f.see("/add-hosts", "do=allow&group=iqn.2026-12.a:t", "Target created")
 }
 
+// TestSuspendedHost: the pages do not show it as allowed, and renaming does not admit it.
+func TestSuspendedHost(t *testing.T) {
+	f := newFake(t)
+	group := esxGroup + ` initiators { name: "iqn.c" host: "esx03" suspended: true }`
+	f.reply("ShowTarget", group)
+	f.reply("ListTargets", `targets { `+group+` }`)
+	f.see("/target?iqn=iqn.g", "", "esx02 iqn.b not connected", "esx03 iqn.c suspended")
+	f.see("/hosts", "", "esx02", "!esx03")
+	f.see("/target?iqn=iqn.g", "do=rename&renamed=iqn.c&new-name=x", "This host is suspended")
+	f.called("AllowHosts", "none")
+}
+
 func TestAddVolumes(t *testing.T) {
 	f := newFake(t)
 	f.reply("ShowTarget", esxGroup)

@@ -40,7 +40,7 @@ func absentHosts(targets []*metav1.Target, present []*host) []*host {
 	absent := map[string]*host{}
 	for _, t := range targets {
 		for _, i := range t.GetInitiators() {
-			if skipped[i.GetName()] {
+			if skipped[i.GetName()] || i.GetSuspended() {
 				continue
 			}
 			h := cmp.Or(absent[i.GetName()], &host{Name: i.GetName(), Absent: true})

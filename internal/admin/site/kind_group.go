@@ -10,6 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
 )
 
@@ -124,8 +125,16 @@ func listGroups(ctx context.Context, c *Cluster, s *section) error {
 		group := s.add(adminapi.TargetName(t), values{})
 		s.byName[t.GetIqn()] = group
 		members, mapped := group.open(hosts), group.open(luns)
+		var suspended []string
 		for _, i := range t.GetInitiators() {
 			addHost(members, i)
+			if i.GetSuspended() {
+				suspended = append(suspended, adminapi.HostName(i))
+			}
+		}
+		if len(suspended) > 0 {
+			c.Note("These hosts of %s are suspended since a metadata restore, and have no access: %s. For each, %s.",
+				group.name, format.Few(suspended, 10), decideSuspended)
 		}
 		for _, l := range t.GetLuns() {
 			o := mapped.add(fmt.Sprint(l.GetLun()), values{"volume": l.GetVolume(), "read-only": fmt.Sprint(l.GetReadOnly())})
@@ -147,8 +156,13 @@ func (s *section) isForeign(name string) bool {
 	return o != nil && o.foreign
 }
 
+const decideSuspended = "use ashlar target allow or ashlar target deny"
+
 func addHost(s *section, i *metav1.Initiator) {
 	o := s.add(i.GetName(), values{"chap": none})
+	if i.GetSuspended() {
+		o.locked = "it is suspended since a metadata restore, and a change would admit it: first " + decideSuspended
+	}
 	v, file := o.values, s.parent.name+"."+adminapi.HostName(i)
 	v.set("name", i.GetHost())
 	switch {

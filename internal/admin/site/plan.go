@@ -161,6 +161,9 @@ func (p *planner) object(want, have *object) {
 	if want.unfinished != nil {
 		differences = append(differences, *want.unfinished)
 	}
+	if have != nil && have.locked != "" && len(differences) > 0 {
+		p.at(want, "", "%s", have.locked)
+	}
 	if have == nil || len(differences) > 0 {
 		c := p.change(Create, want, k.create)
 		if have != nil {

@@ -122,6 +122,8 @@ type object struct {
 	kept string
 	// harm is an effect of its removal to which the user has to agree, or empty.
 	harm string
+	// locked is why it must not be updated, or empty.
+	locked string
 	// implied is a key that is not printed, because its value follows from the others.
 	implied string
 }

@@ -190,7 +190,9 @@ const listMax = 5
 func (p *View) Target(t *catalog.TargetRecord) *metav1.Target {
 	out := &metav1.Target{Iqn: t.IQN, Name: names.Short(t.IQN), CreatedUnixMs: t.CreatedUnixMs, Luns: p.LUNs(t), Redirects: Redirects(t)}
 	for _, g := range t.Grants {
-		out.Initiators = append(out.Initiators, Initiator(g))
+		i := Initiator(g)
+		i.Suspended = t.Suspends(g)
+		out.Initiators = append(out.Initiators, i)
 	}
 	return out
 }
