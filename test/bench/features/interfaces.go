@@ -97,7 +97,7 @@ func (s *site) fetch(ctx context.Context, method, address, contentType, body str
 	if err != nil {
 		return "", err
 	}
-	defer r.Body.Close() //nolint:errcheck // it is only read
+	defer r.Body.Close()
 	out, err := io.ReadAll(r.Body)
 	if err == nil && r.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%s: %s: %s", address, r.Status, out)

@@ -2,7 +2,7 @@ package main
 
 // operation is one thing that an administrator does. Its texts have these variables:
 //
-//	$NEW, $RUN   a name and a number that are new in each run
+//	$NEW         a name that is new in each run
 //	$LAST        the last volume of the site file
 //	$TARGET      the iSCSI name of the host group group-0
 //	$BACKUP      the id of the backup of the volumes db and log
@@ -97,7 +97,7 @@ var operations = []operation{
 		name: "target script", command: "target script group-0 --system linux --host host-0-0",
 		call: `Admin/ShowHostSecrets {"iqn":"$TARGET","host":"host-0-0"}`, page: "/script?iqn=$TARGET&system=linux&host=host-0-0", want: "host-0-0",
 	},
-	{name: "target script, QEMU", command: "target script group-0 --system qemu --host host-0-0", want: "scale-000029|lun=29"},
+	{name: "target script, QEMU", command: "target script group-0 --system qemu --host host-0-0", want: "file.lun=9"},
 	{name: "choose volumes to map", page: "/add-volumes?iqn=$TARGET", want: `value="db"`},
 	{
 		name: "map", before: newVolume + newTarget, command: "target map iqn.2026-12.com.example:target-$NEW $NEW",
@@ -130,9 +130,9 @@ var operations = []operation{
 		check: "volume show $NEW", want: "Bound to: .*$NEW",
 	},
 	{
-		name: "set a default schedule", command: "volume snapshot default-schedule --selector team=t1 --every 1w --keep $RUNw",
-		call:  `Admin/SetSchedule {"selector":{"labels":"team=t1"},"everySeconds":604800,"keep":"$RUNw"}`,
-		page:  "/default-schedules do=schedule&selector=team%3Dt1&every=1w&keep=$RUNw",
-		check: "volume snapshot default-schedule", want: `\b$RUNw`,
+		name: "set a default schedule", command: "volume snapshot default-schedule --selector team=t1,!$NEW --every 1w --keep 4w",
+		call:  `Admin/SetSchedule {"selector":{"labels":"team=t1,!$NEW"},"everySeconds":604800,"keep":"4w"}`,
+		page:  "/default-schedules do=schedule&selector=team%3Dt1,!$NEW&every=1w&keep=4w",
+		check: "volume snapshot default-schedule", want: "$NEW",
 	},
 }

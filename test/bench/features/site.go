@@ -46,7 +46,7 @@ type site struct {
 // expand replaces the variables that the type operation lists.
 func (s *site) expand(text string) string {
 	return strings.NewReplacer(
-		"$NEW", fmt.Sprintf("new%dx", s.runs), "$RUN", strconv.Itoa(s.runs), "$LAST", harness.VolumeName(s.volumes-1),
+		"$NEW", fmt.Sprintf("new%dx", s.runs), "$LAST", harness.VolumeName(s.volumes-1),
 		"$TARGET", s.target, "$BACKUP", s.backup, "$DIR", s.c.Dir(),
 	).Replace(text)
 }
