@@ -309,20 +309,28 @@ func TestSuspendedSecrets(t *testing.T) {
 	}
 }
 
-// TestSuspendedBinding: binding the host again admits it.
+// TestSuspendedBinding: its secret does not pass on to a limited user's next binding, and binding the host again admits it.
 func TestSuspendedBinding(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		r := newSealingRig(t)
+		r.must(r.createSmall("d"))
 		bind := func(volume string) BindResult {
 			q := hostRequest(volume, "h")
 			q.Generate, q.PerHost, q.Limited = true, true, true
-			out, err := r.Targets.Bind(t.Context(), q)
+			out, err := r.Targets.Bind(r.Within(t.Context(), &Scope{User: "u"}, &Subjects{}), q)
 			r.must(err)
 			return out
 		}
 		first := bind("a")
 		r.suspend(first.Target.IQN)
+		second := bind("c")
+		if second.Secret == first.Secret {
+			t.Error("the next binding has the suspended secret")
+		}
+		if bind("d").Secret != second.Secret {
+			t.Error("the secret of an active binding has not passed on")
+		}
 		if again := bind("a"); again.Target.Suspends(again.Entry) || again.Secret != first.Secret {
 			t.Error("the entry is still suspended, or has another secret")
 		}
