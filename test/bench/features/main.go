@@ -29,7 +29,7 @@ func main() { harness.Main("features", run) }
 func run(ctx context.Context, args []string) error {
 	options := cluster.Options{Volume: "demo=64MiB", Args: []string{"--closed"}}
 	f := harness.Flags("features", &options.Binary)
-	volumes := f.String("volumes", "30,2000", "numbers of volumes")
+	volumes := f.String("volumes", "30,1000", "numbers of volumes")
 	rounds := f.Int("rounds", 3, "runs of each operation through each interface")
 	only := regexp.MustCompile("")
 	f.TextVar(only, "only", only, "regular expression that selects operations by name")
