@@ -18,7 +18,7 @@ const (
 	// A gap is gapDelays times as long as the delay that has caused it, and gapMax at most. The large requests in flight use its start.
 	gapDelays, gapMax = 6, 100 * time.Millisecond
 	// gapPeriod is the time from the start of a gap to the earliest next one, in lengths of that gap.
-	gapPeriod = 4
+	gapPeriod = 5
 	// chainSlots is the number of volumes that are told apart.
 	chainSlots = 256
 )
