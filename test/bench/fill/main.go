@@ -30,8 +30,9 @@ import (
 const (
 	mib    = 1 << 20
 	sector = 512
-	// touches is the number of first touches in a round. They are 1 MiB apart, and go downwards, so nothing is read ahead.
-	touches = 100
+	// touches is the number of first touches in a round, which last for several of the copy's periods. They go downwards in steps
+	// of stride, so nothing is read ahead.
+	touches, stride = 600, 256 << 10
 )
 
 func main() { harness.Main("fill", run) }
@@ -58,8 +59,8 @@ func run(ctx context.Context, args []string) (err error) {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if *size < 4*touches || *size > mib || *rounds < 1 {
-		return fmt.Errorf("-mib must be between %d and 1 TiB, and -rounds at least 1", 4*touches)
+	if *size < 4*touches*stride/mib || *size > mib || *rounds < 1 {
+		return fmt.Errorf("-mib must be between %d and 1 TiB, and -rounds at least 1", 4*touches*stride/mib)
 	}
 	dir, err := os.MkdirTemp("", "ashlar-bench-fill-")
 	if err != nil {
@@ -235,7 +236,7 @@ func (b *bench) touch(ctx context.Context, s source, condition string) error {
 	return b.withHost(ctx, s, func(name string, _ time.Time, read func(int64) (time.Duration, error)) error {
 		for _, row := range []string{"first touch, ", "second touch, "} {
 			for n := range int64(touches) {
-				took, err := read(s.size - (n+1)*mib)
+				took, err := read(s.size - (n+1)*stride)
 				if err != nil {
 					return err
 				}
@@ -243,7 +244,7 @@ func (b *bench) touch(ctx context.Context, s source, condition string) error {
 			}
 		}
 		v, err := b.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name})
-		if err == nil && (v.GetFill() == nil || int64(v.GetFill().GetDone()) > s.size-2*touches*mib) {
+		if err == nil && (v.GetFill() == nil || int64(v.GetFill().GetDone()) > s.size-touches*stride) {
 			err = errors.New("the copy may have overtaken the first touches: use a larger -mib")
 		}
 		return err
