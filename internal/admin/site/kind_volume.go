@@ -73,6 +73,7 @@ func listVolumes(ctx context.Context, c *Cluster, s *section) error {
 		if v.GetStripeUnit() == v.GetChunkSize() {
 			o.implied = "stripe-unit"
 		}
+		o.hasSnapshots = v.GetSnapshots() > 0
 		o.foreign = v.GetWork().GetKind() == "standby"
 		for key, value := range v.GetLabels() {
 			o.values[labelPrefix+key] = value

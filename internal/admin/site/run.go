@@ -48,11 +48,15 @@ func nextBatch(changes []*Change) []*Change {
 }
 
 // independent reports whether a change can be made beside others of its kind. A resize may ask a question, and labels may print a note.
+// A disk may confirm no reservation until it has counted the snapshots of all, which can exceed the time limit of one change.
 func (c *Change) independent() bool {
 	if c.Action == Create {
 		return c.call.kind == luns || c.call.kind == volumes
 	}
 	if c.call.kind != volumes {
+		return false
+	}
+	if c.call.changed["reserve"] && c.call.values.isTrue("reserve") && c.call.have.hasSnapshots {
 		return false
 	}
 	for key := range c.call.changed {

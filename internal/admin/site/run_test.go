@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/site"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 )
@@ -62,6 +64,39 @@ func TestRunReservesVolumesTogether(t *testing.T) {
 			if left := r.plan(text); len(changes) != 20 || len(left) > 0 {
 				t.Errorf("%q: of %d changes, these are left: %v", keys, len(changes), left)
 			}
+		}
+	})
+}
+
+// TestRunReservesSnapshottedVolumesInTurn: a disk may answer only when it has counted the blocks of all such volumes, so
+// together they could exceed the time limit that each one meets. Ending their reservations needs no count.
+func TestRunReservesSnapshottedVolumesInTurn(t *testing.T) {
+	testcluster.Test(t, testcluster.Small(), func(t *testing.T, c *testcluster.Cluster) {
+		r := &rig{t: t, Cluster: c}
+		overlap := func(reserve bool) bool {
+			var running atomic.Int32
+			var overlapped atomic.Bool
+			do := func(c *site.Change) error {
+				defer running.Add(-1)
+				if running.Add(1) > 1 {
+					overlapped.Store(true)
+				}
+				time.Sleep(time.Millisecond) // virtual time passes only when the whole batch has begun
+				return r.make(c)
+			}
+			text := fmt.Sprintf("volumes: {a: {size: 1MiB, reserve: %v}, b: {size: 1MiB, reserve: %[1]v}}", reserve)
+			_, err := site.Run(r.plan(text), do, func(*site.Change) {})
+			r.must(err)
+			return overlapped.Load()
+		}
+		overlap(false)
+		_, err := c.Admin.CreateSnapshot(t.Context(), &metav1.CreateSnapshotRequest{Volumes: []string{"a", "b"}, Name: "s"})
+		r.must(err)
+		if overlap(true) {
+			t.Error("the volumes were reserved together")
+		}
+		if !overlap(false) {
+			t.Error("the reservations were ended in turn")
 		}
 	})
 }

@@ -124,6 +124,8 @@ type object struct {
 	harm string
 	// locked is why it must not be updated, or empty.
 	locked string
+	// hasSnapshots marks a volume whose reservation may have to wait for a count of its blocks.
+	hasSnapshots bool
 	// implied is a key that is not printed, because its value follows from the others.
 	implied string
 }
