@@ -88,23 +88,32 @@ func TestMetadataRestoreBetweenCopysets(t *testing.T) {
 				r.run("volume clone db@s test")
 				r.set("test", old)
 				r.run("volume unbind test --from host-1")
+				// The steps take a varying time, so the search for the one that is half done can go too far, and then goes back.
+				halfDone := func() bool { return strings.Contains(r.Log(), `"work": "rollback"`) }
 				seen := map[string]bool{}
-				for pause := 750 * time.Millisecond; !seen[backedUp] && pause < 5*time.Second; pause += 120 * time.Millisecond {
+				pause := 750 * time.Millisecond
+				for round := 0; !halfDone() && round < 30; round++ {
 					r.loseMetadataAfter(pause, line)
 					r.awaitBack("test")
 					r.try("volume accept --all")
 					r.await("the end of the rollback", func() bool { return r.shown("test").GetWork() == nil })
 					r.run("volume fill test --wait")
 					got := r.content("test", len(old))
-					r.run("volume unbind test --from host-1")
-					if seen[got] = true; got != old && got != backedUp {
+					seen[got] = true
+					switch {
+					case got == old:
+						pause += 120 * time.Millisecond
+					case got != backedUp:
 						t.Fatalf("after %v the volume has %s", pause, got)
+					case !halfDone():
+						r.set("test", old)
+						pause -= 70 * time.Millisecond
 					}
+					r.run("volume unbind test --from host-1")
 				}
-				if len(seen) != 2 {
-					t.Fatalf("only %v was seen", seen)
+				if len(seen) != 2 || !halfDone() {
+					t.Fatalf("%v was seen; a half-done rollback: %t", seen, halfDone())
 				}
-				says(t, r.Log(), `"work": "rollback"`) // the first that had any effect was half done
 				if strings.HasPrefix(line, "volume") && r.shown("test").GetBase().GetName() != "db@s" {
 					t.Errorf("the volume is %v", r.shown("test"))
 				}
