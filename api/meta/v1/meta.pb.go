@@ -1206,8 +1206,8 @@ type ListVolumesRequest struct {
 	Limit uint32 `protobuf:"varint,440,opt,name=limit,proto3" json:"limit,omitempty"`
 	// after is empty, or next from the previous reply.
 	After string `protobuf:"bytes,441,opt,name=after,proto3" json:"after,omitempty"`
-	// brief asks only for id, name, size, allocated and labels of each volume, which takes much less time in a large
-	// cluster. It does not apply to the trash.
+	// brief asks only for id, name, size, allocated, labels, naa and identity of each volume, which takes much less time in
+	// a large cluster. It does not apply to the trash.
 	Brief bool `protobuf:"varint,442,opt,name=brief,proto3" json:"brief,omitempty"`
 	// ids, unless empty, restricts the list to these volumes.
 	Ids           []uint64 `protobuf:"varint,443,rep,packed,name=ids,proto3" json:"ids,omitempty"`

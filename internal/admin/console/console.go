@@ -293,8 +293,11 @@ var allPages = map[string]page{
 	}},
 	"/notifications": {name: "notifications", show: notificationsPage, actions: actions{"webhook": addWebhook, "email": addEmail, "test": testChannel}},
 
-	"/snapshot-volumes": {name: "snapshot-volumes", show: snapshotSelectionPage, actions: actions{"review": showAgain, "snapshot": snapshotSelection}},
-	"/delete-volumes":   {name: "delete-volumes", show: deleteSelectionPage, actions: actions{"review": showAgain, "delete": deleteSelection}},
+	"/snapshot-volumes": {name: "snapshot-volumes", show: snapshotSelectionPage, actions: actions{"snapshot": snapshotSelection}},
+	"/delete-volumes":   {name: "delete-volumes", show: deleteSelectionPage, actions: actions{"delete": deleteSelection}},
+	"/undelete-volumes": {name: "undelete-volumes", show: undeleteSelectionPage, actions: actions{"undelete": undeleteSelection}},
+	"/purge-volumes":    {name: "purge-volumes", show: purgeSelectionPage, actions: actions{"purge": purgeSelection}},
+	"/empty-trash":      {name: "empty-trash", show: emptyTrashPage, actions: actions{"empty": emptyTrash}},
 
 	"/add-hosts":   {name: "add-hosts", show: addHostsPage, actions: actions{"allow": allowHosts, "refresh": showAgain}},
 	"/add-volumes": {name: "add-volumes", show: addVolumesPage, actions: actions{"map": mapVolumes}},

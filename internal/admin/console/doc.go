@@ -46,9 +46,9 @@
 //	events.go notifications.go        the cluster's history; the receivers of its alarms
 //	report.go                         the download of the archive for support
 //	remedy.go                         buttons for the actions of incidents and notes
-//	volumes.go volume*.go             all volumes and the trash; one volume, its actions and their forms
+//	volumes.go trash.go volume*.go    all volumes; the trash; one volume, its actions and their forms
 //	fill.go move_in.go                fills, their repairs and those in place; the LUNs of another SAN
-//	selection.go                      a snapshot or the deletion of several volumes
+//	picks.go selection.go             the selection in a list; a snapshot or the deletion of several volumes
 //	schedule_*.go                     a schedule in words and in a form
 //	bind.go targets.go                binding a volume to a host; the other targets, which are host groups
 //	group_*.go script.go              adding hosts and volumes to a group; the script for its hosts

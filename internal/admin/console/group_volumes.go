@@ -2,18 +2,11 @@ package console
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
-
-// offeredVolume is a volume in the form that maps volumes.
-type offeredVolume struct {
-	*metav1.Volume
-	Picked bool
-}
 
 // addVolumesPage offers the volumes that a target does not map, first those that no host has.
 func addVolumesPage(ctx context.Context, v *visit) (data, error) {
@@ -26,19 +19,21 @@ func addVolumesPage(ctx context.Context, v *visit) (data, error) {
 		return nil, err
 	}
 	wanted := volumeSearch(v.Field("find"))
-	var free, used []offeredVolume
+	var free, used []*metav1.Volume
 	for _, m := range r.GetVolumes() {
-		offer := offeredVolume{m, slices.Contains(v.r.Form["volume"], m.GetName())}
 		inTarget := slices.ContainsFunc(t.GetLuns(), func(l *metav1.LUN) bool { return l.GetVolume() == m.GetName() })
 		switch {
 		case inTarget, !wanted(m), m.GetState() == metav1.VolumeState_VOLUME_STATE_DELETING, m.GetState() == metav1.VolumeState_VOLUME_STATE_PREPARING:
 		case len(m.GetMappedTo()) == 0:
-			free = append(free, offer)
+			free = append(free, m)
 		default:
-			used = append(used, offer)
+			used = append(used, m)
 		}
 	}
-	return data{"Target": t, "Volumes": paged(v, append(free, used...)), "AnyMapped": len(used) > 0}, nil
+	page := paged(v, append(free, used...))
+	elsewhere := pickedElsewhere(v, r.GetVolumes(), page.Rows)
+	anyMapped := len(used) > 0 || slices.ContainsFunc(elsewhere, func(m *metav1.Volume) bool { return len(m.GetMappedTo()) > 0 })
+	return data{"Target": t, "Volumes": page, "Elsewhere": elsewhere, "AnyMapped": anyMapped}, nil
 }
 
 // mapVolumes maps the picked volumes to free LUNs.
@@ -47,10 +42,11 @@ func mapVolumes(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	names := v.r.PostForm["volume"]
-	if len(names) == 0 {
-		return "", errors.New("choose at least one volume")
+	volumes, err := v.confirmedVolumes(ctx, false)
+	if err != nil {
+		return "", err
 	}
+	names := namesOf(volumes)
 	var reserved []string
 	for _, name := range names {
 		m, err := v.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name})

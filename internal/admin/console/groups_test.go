@@ -85,11 +85,11 @@ func TestAddVolumes(t *testing.T) {
 	f := newFake(t)
 	f.reply("ShowTarget", esxGroup)
 	f.reply("MapVolumes", esxGroup)
-	f.reply("ListVolumes", `volumes { name: "db" mapped_to: "iqn.x/0" } volumes { name: "ds1" mapped_to: "iqn.g/0" } volumes { name: "ds2" }`)
+	f.reply("ListVolumes", `volumes { id: 1 name: "db" mapped_to: "iqn.x/0" } volumes { id: 2 name: "ds1" mapped_to: "iqn.g/0" } volumes { id: 3 name: "ds2" }`)
 	f.see("/add-volumes?iqn=iqn.g", "", "ds2 0 B db 0 B mapped", "!ds1")
 	f.reply("ShowVolume", `name: "ds1" mapped_to: "iqn.x/0" reservation { abandoned: true }`)
 	f.reply("ShowVolumeReservation", `abandoned: true`)
-	f.see("/add-volumes?iqn=iqn.g", "do=map&volume=ds1&volume=ds2&shared=on", "Volumes added", "holds the reservation of ds1")
+	f.see("/add-volumes?iqn=iqn.g", "do=map&volume=2&volume=3&shared=on", "Volumes added", "holds the reservation of ds1")
 	f.called("MapVolumes", `iqn: "iqn.g" volumes: "ds1" volumes: "ds2" shared: true`)
 }
 

@@ -52,7 +52,26 @@ func absentHosts(targets []*metav1.Target, present []*host) []*host {
 	return sortedHosts(absent)
 }
 
-// hostsPage lists all hosts, or shows the one in the field "host" with its sessions.
+// hostVolume is a volume to which a host has access.
+type hostVolume struct {
+	*metav1.LUN
+	Target *metav1.Target
+}
+
+// volumesOfHost returns the volumes of the targets that allow a host by its name, or to which it is logged in.
+func volumesOfHost(targets []*metav1.Target, h *host) (out []hostVolume) {
+	own := func(i *metav1.Initiator) bool { return i.GetName() == h.Name && !i.GetSuspended() }
+	for _, t := range targets {
+		if slices.Contains(h.Targets, t.GetIqn()) || slices.ContainsFunc(t.GetInitiators(), own) {
+			for _, l := range t.GetLuns() {
+				out = append(out, hostVolume{l, t})
+			}
+		}
+	}
+	return out
+}
+
+// hostsPage lists all hosts, or shows the one in the field "host" with its volumes and sessions.
 func hostsPage(ctx context.Context, v *visit) (data, error) {
 	name := v.Field("host")
 	sessions, err := v.admin.ListSessions(ctx, &metav1.ListSessionsRequest{})
@@ -79,8 +98,12 @@ func hostsPage(ctx context.Context, v *visit) (data, error) {
 	hosts = append(hosts, absentHosts(targets.GetTargets(), hosts)...)
 	refused := sessions.GetRefusedLogins()
 	var own []*metav1.Session
+	var volumes []hostVolume
 	if name != "" {
 		hosts = slices.DeleteFunc(hosts, func(h *host) bool { return h.Name != name })
+		for _, h := range hosts {
+			volumes = volumesOfHost(targets.GetTargets(), h)
+		}
 		refused = slices.DeleteFunc(refused, func(r *metav1.RefusedLogin) bool { return r.GetInitiator() != name })
 		own = slices.DeleteFunc(sessions.GetSessions(), func(s *metav1.Session) bool { return s.GetInitiator() != name || s.GetTarget() == "" })
 	}
@@ -88,6 +111,6 @@ func hostsPage(ctx context.Context, v *visit) (data, error) {
 	unlinked := slices.DeleteFunc(slices.Clone(gateways.GetGateways()), func(g *metav1.Gateway) bool { return !g.GetUp() || len(g.GetDownPortals()) == 0 })
 	return data{
 		"Hosts": paged(v, hosts), "Gateways": countIf(gateways.GetGateways(), announced), "Unlinked": unlinked, "Targets": index, "Labels": labels,
-		"Refused": pagedBy(v, "refused-from", refused), "Sessions": pagedBy(v, "sessions-from", own),
+		"Refused": pagedBy(v, "refused-from", refused), "Sessions": pagedBy(v, "sessions-from", own), "Volumes": pagedBy(v, "volumes-from", volumes),
 	}, nil
 }

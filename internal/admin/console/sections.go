@@ -33,7 +33,7 @@ var sections = []section{
 			"volumes", "volume", "volume-form", "move", "bind", "connect", "confirm", "snapshot-volumes", "delete-volumes", "fill", "fill-started", "move-in",
 		}, everyone},
 		{"Space", "/space", []string{"space"}, nil},
-		{"Trash", "/trash", []string{"trash"}, everyone},
+		{"Trash", "/trash", []string{"trash", "undelete-volumes", "purge-volumes", "empty-trash"}, everyone},
 	}},
 	{"Hosts", "M3 5h18v11H3zM12 16v4M8 20h8", []tab{
 		{"Hosts", "/hosts", []string{"hosts"}, nil},

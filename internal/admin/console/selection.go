@@ -13,52 +13,71 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
-// selectedVolume is a volume that the visitor has selected in the list.
+// selectedVolume is a volume that the visitor has selected in a list.
 type selectedVolume struct {
-	Name string
-	// Volume is nil if it does not exist.
-	Volume *metav1.Volume
+	*metav1.Volume
 	// Problem says why the action leaves the volume out, or why it has failed for it. It may be empty.
 	Problem string
 }
 
 // selection divides the selected volumes into those that an action applies to, and the others.
-type selection struct{ Included, Excluded []selectedVolume }
-
-// selectedNames returns the names in the form field "volume", sorted. The list offers one page of them.
-func (v *visit) selectedNames() ([]string, error) {
-	names := slices.Compact(slices.Sorted(slices.Values(v.r.PostForm["volume"])))
-	if len(names) > rowsMax {
-		return nil, status.Errorf(codes.InvalidArgument, "select at most %d volumes", rowsMax)
-	}
-	return names, nil
+type selection struct {
+	Included, Excluded []selectedVolume
+	// Gone counts those that no longer exist.
+	Gone int
 }
 
-// selection looks up some volumes. obstacle returns why the action cannot be applied to one, or "".
-func (v *visit) selection(ctx context.Context, names []string, obstacle func(*metav1.Volume) string) (out selection, err error) {
-	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
-	if err != nil {
-		return out, err
+// Count returns the number of included volumes in words.
+func (s selection) Count() string { return format.Counted(len(s.Included), "volume") }
+
+// selectionMax limits a selection, so that its action ends in the time of one request.
+const selectionMax = 500
+
+// selectedVolumes is pickedVolumes for an action.
+func (v *visit) selectedVolumes(ctx context.Context, deleted bool) ([]*metav1.Volume, error) {
+	if len(v.pickedIDs()) > selectionMax {
+		return nil, status.Errorf(codes.InvalidArgument, "select at most %d volumes", selectionMax)
 	}
-	byName := map[string]*metav1.Volume{}
-	for _, m := range r.GetVolumes() {
-		byName[m.GetName()] = m
+	return v.pickedVolumes(ctx, deleted)
+}
+
+// confirmedVolumes returns the volumes that a form has shown, or an error if one of them is gone.
+func (v *visit) confirmedVolumes(ctx context.Context, deleted bool) ([]*metav1.Volume, error) {
+	volumes, err := v.selectedVolumes(ctx, deleted)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(volumes) < len(v.pickedIDs()):
+		return nil, status.Error(codes.FailedPrecondition, "nothing was changed: some of the selected volumes are gone. Check the list again")
+	case len(volumes) == 0:
+		return nil, errors.New("select at least one volume")
 	}
-	for _, name := range names {
-		m := byName[name]
-		if why := obstacle(m); why != "" {
-			out.Excluded = append(out.Excluded, selectedVolume{name, m, why})
-		} else {
-			out.Included = append(out.Included, selectedVolume{name, m, v.leftOver[name]})
+	return volumes, nil
+}
+
+// selection looks up the selected volumes. obstacle returns why the action cannot be applied to one, or "". After a partial
+// failure, it has only the volumes that are left.
+func (v *visit) selection(ctx context.Context, deleted bool, obstacle func(*metav1.Volume) string) (out selection, err error) {
+	volumes, err := v.selectedVolumes(ctx, deleted)
+	if v.leftOver == nil {
+		out.Gone = len(v.pickedIDs()) - len(volumes)
+	}
+	for _, m := range volumes {
+		switch why := obstacle(m); {
+		case v.leftOver != nil && v.leftOver[m.GetId()] == "":
+		case why != "":
+			out.Excluded = append(out.Excluded, selectedVolume{m, why})
+		default:
+			out.Included = append(out.Included, selectedVolume{m, v.leftOver[m.GetId()]})
 		}
 	}
-	return out, nil
+	return out, err
 }
 
-// changeObstacle returns why the console offers no action for a volume, which may be nil.
+// changeObstacle returns why the console offers no action for a volume.
 func changeObstacle(m *metav1.Volume) string {
 	switch {
-	case m == nil || m.GetState() == metav1.VolumeState_VOLUME_STATE_DELETING:
+	case m.GetState() == metav1.VolumeState_VOLUME_STATE_DELETING:
 		return "It does not exist any more."
 	case inbound(m):
 		return "It is a standby volume, or is being restored."
@@ -76,79 +95,89 @@ func deleteObstacle(m *metav1.Volume) string {
 }
 
 func snapshotSelectionPage(ctx context.Context, v *visit) (data, error) {
-	names, err := v.selectedNames()
-	if err != nil {
-		return nil, err
-	}
-	s, err := v.selection(ctx, names, changeObstacle)
-	return data{"Selection": s, "Count": format.Counted(len(s.Included), "volume")}, err
+	s, err := v.selection(ctx, false, changeObstacle)
+	return data{"Selection": s}, err
 }
 
 // snapshotSelection takes one snapshot of all selected volumes, or of none.
 func snapshotSelection(ctx context.Context, v *visit) (string, error) {
-	names, err := v.selectedNames()
-	if err == nil {
-		_, err = v.admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: names, Name: v.Field("snapshot")})
+	volumes, err := v.confirmedVolumes(ctx, false)
+	if err != nil {
+		return "", err
 	}
+	_, err = v.admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: namesOf(volumes), Name: v.Field("snapshot")})
 	return "/volumes?done=snapshots", err
+}
+
+func namesOf(volumes []*metav1.Volume) (names []string) {
+	for _, m := range volumes {
+		names = append(names, m.GetName())
+	}
+	return names
 }
 
 // deletePhrase is what the visitor types to confirm the deletion of n volumes.
 func deletePhrase(n int) string { return "delete " + format.Counted(n, "volume") }
 
-// deleteSelectionPage asks for the confirmation. After a partial failure it does so for the volumes that are left.
+// checkDeletePhrase returns an error unless the visitor has confirmed the deletion of n volumes.
+func (v *visit) checkDeletePhrase(n int) error {
+	if v.Field("typed") != deletePhrase(n) {
+		return fmt.Errorf("nothing was changed: to confirm, type “%s”", deletePhrase(n))
+	}
+	return nil
+}
+
+// deleteSelectionPage asks for the confirmation.
 func deleteSelectionPage(ctx context.Context, v *visit) (data, error) {
-	names, err := v.selectedNames()
-	if err != nil {
-		return nil, err
-	}
-	if v.leftOver != nil {
-		names = slices.DeleteFunc(names, func(name string) bool { return v.leftOver[name] == "" })
-	}
-	s, err := v.selection(ctx, names, deleteObstacle)
+	s, err := v.selection(ctx, false, deleteObstacle)
 	if err != nil {
 		return nil, err
 	}
 	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
-	return data{"Selection": s, "Count": format.Counted(len(s.Included), "volume"), "Phrase": deletePhrase(len(s.Included)), "Keep": trashRetention(r)}, err
+	return data{"Selection": s, "Phrase": deletePhrase(len(s.Included)), "Keep": trashRetention(r)}, err
 }
 
-// deleteSelection deletes the selected volumes one by one. It continues after a failure, until ctx is done.
 func deleteSelection(ctx context.Context, v *visit) (string, error) {
-	names, err := v.selectedNames()
-	switch {
-	case err != nil:
+	volumes, err := v.confirmedVolumes(ctx, false)
+	if err != nil {
 		return "", err
-	case len(names) == 0:
-		return "", errors.New("select at least one volume")
-	case v.Field("typed") != deletePhrase(len(names)):
-		return "", fmt.Errorf("nothing was changed: to confirm, type “%s”", deletePhrase(len(names)))
 	}
-	v.leftOver = map[string]string{}
+	if err := v.checkDeletePhrase(len(volumes)); err != nil {
+		return "", err
+	}
 	next := "/volumes?done=purge-several"
-	var deleted []string
-	var failure error
-	for _, name := range names {
-		if ctx.Err() != nil {
-			v.leftOver[name], failure = "Not attempted, because the others took too long.", status.FromContextError(ctx.Err()).Err()
-			continue
-		}
-		r, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: name, WithSnapshots: true})
-		if err != nil {
-			v.leftOver[name], failure = sentence(err), err
-			continue
-		}
-		deleted = append(deleted, name)
+	err = v.forEach(ctx, volumes, "deleted", func(m *metav1.Volume) error {
+		r, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: m.GetName(), WithSnapshots: true})
 		if r.GetUntilUnixMs() != 0 {
 			next = "/trash?done=delete-several"
 		}
+		return err
+	})
+	return next, err
+}
+
+// forEach changes volumes one by one. It continues after a failure, until ctx is done. The error then says what was done,
+// beginning with the word done, and leftOver has the reasons for the rest.
+func (v *visit) forEach(ctx context.Context, volumes []*metav1.Volume, done string, change func(*metav1.Volume) error) error {
+	v.leftOver = map[uint64]string{}
+	var failure error
+	for _, m := range volumes {
+		if ctx.Err() != nil {
+			v.leftOver[m.GetId()], failure = "Not attempted, because the others took too long.", status.FromContextError(ctx.Err()).Err()
+			continue
+		}
+		err := change(m)
+		if err != nil {
+			v.leftOver[m.GetId()], failure = sentence(err), err
+		}
 	}
 	if failure == nil {
-		return next, nil
+		return nil
 	}
-	outcome := fmt.Sprintf("deleted %d of %s", len(deleted), format.Counted(len(names), "volume"))
-	if len(deleted) > 0 {
-		outcome += ": " + format.List(deleted)
+	changed := slices.DeleteFunc(slices.Clone(volumes), func(m *metav1.Volume) bool { return v.leftOver[m.GetId()] != "" })
+	outcome := fmt.Sprintf("%s %d of %s", done, len(changed), format.Counted(len(volumes), "volume"))
+	if len(changed) > 0 {
+		outcome += ": " + format.Few(namesOf(changed), rowsMax)
 	}
-	return "", status.Error(status.Code(failure), outcome)
+	return status.Error(status.Code(failure), outcome)
 }

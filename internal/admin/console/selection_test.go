@@ -19,41 +19,42 @@ func TestSnapshotSelection(t *testing.T) {
 	f := newFake(t)
 	f.reply("ListVolumes", selectable)
 	f.see("/volumes", "", "Snapshot selected", "Delete selected")
-	f.see("/snapshot-volumes", "do=review", "No volumes are selected", "!Snapshot name")
-	f.see("/snapshot-volumes", "do=review&volume=a&volume=bound&volume=copy", "Take a snapshot of 2 volumes", "copy : It is a standby volume")
+	f.see("/snapshot-volumes", "", "No volumes are selected", "!Snapshot name")
+	f.see("/snapshot-volumes?volume=1&volume=4&volume=5", "", "Take a snapshot of 2 volumes", "copy : It is a standby volume")
 	f.called("CreateSnapshot", "none")
-	f.see("/snapshot-volumes", "do=snapshot&volume=bound&volume=a&snapshot=s", "Snapshots created")
+	f.see("/snapshot-volumes", "do=snapshot&volume=4&volume=1&snapshot=s", "Snapshots created")
 	f.called("CreateSnapshot", `volumes: ["a", "bound"] name: "s"`)
 
 	f.reply("CreateSnapshot", status.Error(codes.AlreadyExists, "volume a has a snapshot s"))
-	f.see("/snapshot-volumes", "do=snapshot&volume=bound&volume=a&snapshot=s", "Volume a has a snapshot s.", "of 2 volumes", "!Snapshots created")
+	f.see("/snapshot-volumes", "do=snapshot&volume=4&volume=1&snapshot=s", "Volume a has a snapshot s.", "of 2 volumes", "!Snapshots created")
 
 	f.as("viewer")
 	f.see("/volumes", "", "bound", "!selected")
-	f.see("/snapshot-volumes", "do=review&volume=a", "Only an operator or an admin", "!Snapshot name")
+	f.see("/snapshot-volumes?volume=1", "", "Only an operator or an admin", "!Snapshot name")
 }
 
 func TestDeleteSelectionNeedsConfirmation(t *testing.T) {
 	f := newFake(t)
 	f.reply("ListVolumes", selectable)
-	w := f.see("/delete-volumes", "do=review&volume=a&volume=a&volume=b&volume=bound&volume=gone",
-		"Type “delete 2 volumes”", "bound : It is bound or mapped", "gone : It does not exist", "from the trash for up to 60 min")
+	w := f.see("/delete-volumes?volume=1&volume=1&volume=2&volume=4&volume=9", "",
+		"Type “delete 2 volumes”", "bound : It is bound or mapped", "1 of the selected volumes is gone", "from the trash for up to 60 min")
 	if n := strings.Count(w.Body.String(), `name="volume"`); n != 2 {
 		t.Errorf("the form would delete %d volumes", n)
 	}
-	f.see("/delete-volumes", "do=review&volume=bound", "No other volumes", "!to confirm")
-	f.see("/delete-volumes", "do=delete&volume=a&volume=b&volume=c&typed=delete 2 volumes", "Nothing was changed", "“delete 3 volumes”")
+	f.see("/delete-volumes?volume=4", "", "No other volumes", "!to confirm")
+	f.see("/delete-volumes", "do=delete&volume=1&volume=2&volume=3&typed=delete 2 volumes", "Nothing was changed", "“delete 3 volumes”")
 	f.see("/delete-volumes", "do=delete&typed=delete 0 volumes", "Select at least one")
-	tooMany := "do=delete&typed=delete 101 volumes"
-	for i := range rowsMax + 1 {
+	f.see("/delete-volumes", "do=delete&volume=1&volume=9&typed=delete 2 volumes", "some of the selected volumes are gone")
+	tooMany := "do=delete&typed=delete 501 volumes"
+	for i := range selectionMax + 1 {
 		tooMany += "&volume=" + text(i)
 	}
-	f.see("/delete-volumes", tooMany, "Select at most 100")
+	f.see("/delete-volumes", tooMany, "Select at most 500")
 	f.called("DeleteVolume", "none")
 
-	f.see("/delete-volumes", "do=delete&volume=a&volume=b&typed=delete 2 volumes", "Volumes deleted permanently")
+	f.see("/delete-volumes", "do=delete&volume=1&volume=2&typed=delete 2 volumes", "Volumes deleted permanently")
 	f.reply("DeleteVolume", "until_unix_ms: 5")
-	f.see("/delete-volumes", "do=delete&volume=a&volume=b&typed=delete 2 volumes", "Volumes moved to the trash")
+	f.see("/delete-volumes", "do=delete&volume=1&volume=2&typed=delete 2 volumes", "Volumes moved to the trash")
 	f.called("DeleteVolume", `name: "b" with_snapshots: true`)
 }
 
@@ -71,7 +72,7 @@ func TestDeleteSelectionFailsInPart(t *testing.T) {
 	f := newFake(t)
 	f.reply("ListVolumes", selectable)
 	f.onDeleteB(func() error { return status.Error(codes.FailedPrecondition, "it is being exported") })
-	w := f.see("/delete-volumes", "do=delete&volume=a&volume=b&volume=c&typed=delete 3 volumes",
+	w := f.see("/delete-volumes", "do=delete&volume=1&volume=2&volume=3&typed=delete 3 volumes",
 		"Deleted 2 of 3 volumes: a, c.", "b It is being exported.", "Type “delete 1 volume”")
 	if w.Code == http.StatusOK {
 		t.Error("a partial failure has the status OK")
@@ -80,16 +81,17 @@ func TestDeleteSelectionFailsInPart(t *testing.T) {
 
 func TestDeleteSelectionRunsOutOfTime(t *testing.T) {
 	f := newFake(t)
+	f.reply("ListVolumes", selectable)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	f.onDeleteB(func() error {
 		cancel()
 		return status.Error(codes.Unavailable, "no response")
 	})
-	form := url.Values{"volume": {"a", "b", "c"}, "typed": {"delete 3 volumes"}}
+	form := url.Values{"volume": {"1", "2", "3"}, "typed": {"delete 3 volumes"}}
 	v := &visit{admin: f.c.open.Admin(), r: &http.Request{Form: form, PostForm: form}}
 	_, err := deleteSelection(ctx, v)
-	if sentence(err) != "Deleted 1 of 3 volumes: a." || v.leftOver["b"] == "" || !strings.HasPrefix(v.leftOver["c"], "Not attempted") {
+	if sentence(err) != "Deleted 1 of 3 volumes: a." || v.leftOver[2] == "" || !strings.HasPrefix(v.leftOver[3], "Not attempted") {
 		t.Errorf("%v, and left over are %v", err, v.leftOver)
 	}
 	f.called("DeleteVolume", `name: "b" with_snapshots: true`)

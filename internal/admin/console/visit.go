@@ -68,8 +68,8 @@ type visit struct {
 	addition *metav1.AddDiskReply
 	// scan is the reply to the action that scans another SAN, or nil.
 	scan *metav1.ScanLunsReply
-	// leftOver says for each volume why the action that deletes several has not deleted it. It is nil for other actions.
-	leftOver map[string]string
+	// leftOver says for each volume id why an action on several has not changed it. It is nil for other actions.
+	leftOver map[uint64]string
 
 	Page string
 	// User has no name if the visitor is not signed in.
@@ -161,6 +161,10 @@ var successMessages = map[string]string{
 	"standby-created": "Standby created.", "standby-deleted": "Standby deleted.", "standby-tested": "Test clones created. Delete them after the test.",
 	"restored-live": "Restore started. Hosts can use the data now.", "restored-in-place": "Volume restored. Its previous content was saved as a new snapshot.",
 	"moved-in": "The copy has started. Hosts can use the data once it is mapped.", "released": "Reservation released.", "fill-changed": "Fill changed.",
+	"created-large":          "Volume created. It is larger than the free space of its pool, so add disks before hosts fill it. Now bind it to a host.",
+	"undeleted-several":      "Volumes restored.",
+	"undeleted-several-thin": "Volumes restored. Some are thin now, because their reserved space is gone.",
+
 	"promoted": "Standby promoted. Bind the volumes that are not mapped, and schedule their backups.",
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -64,7 +63,11 @@ func volumes(ctx context.Context, v *visit) (data, error) {
 	}
 	addHosts(page.Rows, hosts)
 	backups := slices.ContainsFunc(page.Rows, func(m volumeRow) bool { return len(m.GetBackups()) > 0 || m.GetBackupGap() != nil })
-	return data{"Volumes": page, "Orders": orders, "Backups": backups}, nil
+	pools, err := v.admin.ListPools(ctx, &metav1.ListPoolsRequest{})
+	return data{
+		"Volumes": page, "Orders": orders, "Backups": backups, "Elsewhere": pickedElsewhere(v, r.GetVolumes(), page.Rows),
+		"Pools": pools.GetPools(), "SeveralPools": len(pools.GetPools()) > 1,
+	}, err
 }
 
 // withDetails replaces the brief volumes of rows with complete ones. It omits those that have been deleted meanwhile.
@@ -118,29 +121,24 @@ func (v *visit) size() (uint64, error) {
 
 func createVolume(ctx context.Context, v *visit) (string, error) {
 	n, err := v.size()
-	if err == nil {
-		_, err = v.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: v.Field("name"), Size: n, Reserve: v.reserveWish()})
+	if err != nil {
+		return "", err
 	}
-	return address("/bind", "name", v.Field("name"), "done", "created"), err
+	m, err := v.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: v.Field("name"), Size: n, Pool: v.Field("pool"), Reserve: v.reserveWish()})
+	if err != nil {
+		return "", err
+	}
+	done := "created"
+	if v.exceedsPool(ctx, m) {
+		done = "created-large"
+	}
+	return address("/bind", "name", v.Field("name"), "done", done), nil
 }
 
-func trash(ctx context.Context, v *visit) (data, error) {
-	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
-	return data{"Volumes": paged(v, r.GetVolumes()), "Keep": trashRetention(r)}, err
-}
-
-// trashRetention returns how long the trash keeps a volume, or "" if the trash is disabled.
-func trashRetention(r *metav1.ListVolumesReply) string {
-	if r.GetTrashKeepMs() == 0 {
-		return ""
-	}
-	return format.Duration(time.Duration(r.GetTrashKeepMs()) * time.Millisecond)
-}
-
-func undelete(ctx context.Context, v *visit) (string, error) {
-	m, err := v.admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: v.Field("id")})
-	if m.GetReservedEnded() {
-		return address("/volume", "name", m.GetName(), "done", "undeleted-thin"), err
-	}
-	return address("/volume", "name", m.GetName(), "done", "undeleted"), err
+// exceedsPool reports whether a new volume is known to be larger than the free space of its pool.
+func (v *visit) exceedsPool(ctx context.Context, m *metav1.Volume) bool {
+	r, _ := v.admin.ListPools(ctx, &metav1.ListPoolsRequest{}) // the volume exists, so a failure only loses the hint
+	return !m.GetReserved() && slices.ContainsFunc(r.GetPools(), func(p *metav1.Pool) bool {
+		return p.GetName() == m.GetPool() && !p.GetUsableUnknown() && p.GetUsableFree() < m.GetSize()
+	})
 }

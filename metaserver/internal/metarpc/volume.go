@@ -64,7 +64,10 @@ func (a *adminServer) ListVolumes(ctx context.Context, r *metav1.ListVolumesRequ
 	if r.GetBrief() {
 		usage := t.Topology.View().Usage
 		convert = each(func(v *catalog.VolumeRecord) *metav1.Volume {
-			return &metav1.Volume{Id: uint64(v.ID), Name: v.Name, Size: uint64(v.Size), Allocated: usage[v.CopyID()], Labels: v.Labels}
+			return &metav1.Volume{
+				Id: uint64(v.ID), Name: v.Name, Size: uint64(v.Size), Allocated: usage[v.CopyID()], Labels: v.Labels,
+				Naa: v.NAA[:], Identity: v.Identity.Message(),
+			}
 		})
 	}
 	out.Volumes, out.Next, err = page(r, slices.DeleteFunc(t.Catalog.Volumes.List(scope), excluded), volumeKey, convert)
