@@ -353,7 +353,12 @@ func (m *machine) restartByHand(program, role string) {
 	m.run(fmt.Sprintf(`pid=$(grep -la 'config.%s[.]yaml' /proc/[0-9]*/cmdline | cut -d/ -f3); kill $pid && while [ -e /proc/$pid ]; do sleep 0.05; done`, role))
 	config, err := os.ReadFile(m.path("/etc/ashlar/" + role + ".yaml"))
 	e2e.Must(m.t, err)
-	m.startByHand(program, role, string(config))
+	const open = "open: true\n" // the manual's step for a machine without a certificate; the previous release lacks the key
+	text := strings.TrimPrefix(string(config), open)
+	if program == "ashlar" && role != "gateway" {
+		text = open + text
+	}
+	m.startByHand(program, role, text)
 	if port, ok := map[string]int{"metaserver": 7440, "chunkserver": 7450, "gateway": 7480}[role]; ok {
 		m.retry(fmt.Sprintf(`exec 3<>/dev/tcp/127.0.0.1/%d; printf 'GET /readyz HTTP/1.0\r\n\r\n' >&3; grep -x ready <&3`, port))
 	}
