@@ -71,7 +71,7 @@ type Volume struct {
 }
 
 // Connect registers as a gateway without portals, and opens a volume. ctx limits only this call, which waits for an
-// active metaserver. The caller must close the result. docs/client.md describes how the cluster treats such a gateway.
+// active metaserver. The caller must close the result. docs/reference/client.md describes how the cluster treats such a gateway.
 func Connect(ctx context.Context, cfg Config) (*Volume, error) {
 	initiator, valid := iscsiname.Fold(cfg.Initiator)
 	if !valid {

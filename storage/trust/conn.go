@@ -220,7 +220,7 @@ func (c *Conn) handshake(ctx context.Context, address string, role Role) error {
 	case c.records.spoke || ctx.Err() != nil || !notTLS(err):
 		return fmt.Errorf("trust: %s: %w", address, err)
 	default:
-		return fmt.Errorf("the %s at %s %w: if its machine has no certificate of this cluster, give it one (docs/security.md)", role, address, ErrNoTLS)
+		return fmt.Errorf("the %s at %s %w: if its machine has no certificate of this cluster, give it one (docs/reference/manual-setup.md)", role, address, ErrNoTLS)
 	}
 	chain := t.ConnectionState().PeerCertificates
 	c.records.established()

@@ -18,7 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
-// This example overwrites the first 4 KiB of the volume "demo" of a running "ashlar dev". docs/client.md explains it.
+// This example overwrites the first 4 KiB of the volume "demo" of a running "ashlar dev". docs/reference/client.md explains it.
 func Example() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()

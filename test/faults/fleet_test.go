@@ -28,7 +28,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// fleet is a cluster that is started as docs/manual-setup.md says. Each machine has its own identity-dir.
+// fleet is a cluster that is started as docs/reference/manual-setup.md says. Each machine has its own identity-dir.
 //
 //	m1       etcd, metaserver
 //	m2       metaserver

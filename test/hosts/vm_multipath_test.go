@@ -55,7 +55,7 @@ func matchAll(t *testing.T, name string, lines, patterns []string) {
 }
 
 // TestVMMultipath has dm-multipath over two gateways, one of which is killed in the middle of writes: with multipath-tools'
-// defaults, with the settings of docs/linux.md, and with all paths in one group (multibus), which has both gateways in use
+// defaults, with the settings of docs/reference/linux.md, and with all paths in one group (multibus), which has both gateways in use
 // at once. No write fails, nothing is lost, and the path comes back by itself.
 func TestVMMultipath(t *testing.T) {
 	const target = "iqn.2026-11.dev.ashlar.test:multipath"

@@ -122,7 +122,7 @@ func (o *operation) possible() image {
 
 func (l *life) checkRead(o *operation) {
 	want := o.possible()
-	if !l.readsFailed.Before(o.start) { // docs/troubleshooting.md, "Replicas that are kept"
+	if !l.readsFailed.Before(o.start) { // docs/reference/repairs.md, "Replicas that are kept"
 		want = want.or(unreadable)
 	}
 	l.compare("volume "+o.volume.name()+", read by "+o.host.name+" at "+clock(o.start)+",", o.first, o.read, want)

@@ -54,7 +54,7 @@ func (c catchUp) cost() int64 { return c.received - c.meanwhile }
 func mib(bytes int64) float64 { return float64(bytes) / (1 << 20) }
 
 // TestFaultReboots reboots three machines in turn (E2E_REBOOTS), with the steps of docs/tasks/reboot-a-machine.md,
-// while a host writes random blocks of a full volume. It measures the catch-up for docs/performance.md.
+// while a host writes random blocks of a full volume. It measures the catch-up for docs/reference/measurements.md.
 func TestFaultReboots(t *testing.T) {
 	c := newRebootCluster(t)
 	host := c.startHost("vm-1", c.data)

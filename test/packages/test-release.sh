@@ -52,7 +52,7 @@ make_in "$work/source" release KEY=test@example.com DIST="$release"
 [ -z "$(git -C "$work/source" status --porcelain)" ]
 
 say checksums
-(cd "$release" && grep '^    gpg' "$top/docs/install.md" | HOME=$work bash -ex)
+(cd "$release" && grep '^    gpg' "$top/docs/reference/installation.md" | HOME=$work bash -ex)
 diff <(cd "$release" && find . -type f ! -name 'SHA256SUMS*' -printf '%P\n' | sort) <(cut -c67- "$release/SHA256SUMS" | sort)
 [ "$(gpg --with-colons --show-keys "$release/ashlar.asc" | grep -oE '^(pub|sec)')" = pub ]
 
@@ -94,7 +94,7 @@ dnf_install() {
   rm -rf "${work:?}"/{root,etc}
   mkdir -p "$work"/{root,etc/yum.repos.d}
   echo "[main]" >"$work/etc/dnf.conf"
-  grep -E '^    (install|printf) .*/etc/(pki|yum)' docs/install.md | sed "s|/etc/|$work/etc/|g" |
+  grep -E '^    (install|printf) .*/etc/(pki|yum)' docs/reference/installation.md | sed "s|/etc/|$work/etc/|g" |
     (cd "$release" && URL=http://127.0.0.1:$port/$2 bash -e)
   unshare --map-root-user dnf --quiet --assumeyes --config "$work/etc/dnf.conf" --installroot "$work/root" --releasever 9 --forcearch "$1" \
     --setopt reposdir="$work/etc/yum.repos.d" --setopt tsflags=noscripts --repofrompath "stand-in,$work/stand-in" install ashlar
@@ -141,7 +141,7 @@ git archive $previous | tar -x -C "$work/previous"
 make_in "$work/previous" package ARCH=amd64 DIST="$work/share/old" >/dev/null
 
 say apt upgrades it in the VM
-cp "$release/ashlar.asc" docs/install.md "$work/share/"
+cp "$release/ashlar.asc" docs/reference/installation.md "$work/share/"
 truncate -s 20G "$work/one"
 test/vm/run.sh --systemd --mem 2048 --timeout 7200 --share "$work/share" --drive "$work/one" \
   test/vm/guest/package.sh release "http://10.0.2.2:$port/release" "$version"

@@ -9,26 +9,26 @@ import (
 
 // Hosts that are configured by hand get the same settings as those that this package configures.
 func TestManualHasMultipathSettings(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/linux.md")
+	page, err := os.ReadFile("../../../docs/reference/linux.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, settings, _ := strings.Cut(MultipathConfig, "\n") // without the comment
 	want := "```conf\n" + strings.ReplaceAll(settings, "\t", "    ") + "```"
 	if !strings.Contains(string(page), want) {
-		t.Errorf("docs/linux.md lacks this block:\n%s", want)
+		t.Errorf("docs/reference/linux.md lacks this block:\n%s", want)
 	}
 }
 
 // Hosts without this package hide guests' disks with the same rule.
 func TestManualHasGuestRule(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/linux.md")
+	page, err := os.ReadFile("../../../docs/reference/linux.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	rule := regexp.MustCompile(`(?m)^KERNEL=="dm-\*".*\n.*\n`).FindString(guestRules)
 	if want := "```conf\n" + rule + "```"; !strings.Contains(string(page), want) {
-		t.Errorf("docs/linux.md lacks this block:\n%s", want)
+		t.Errorf("docs/reference/linux.md lacks this block:\n%s", want)
 	}
 }
 

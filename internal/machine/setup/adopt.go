@@ -349,7 +349,7 @@ func adoptionAdvice(cfg *machine.Config, service *Service) []string {
 	}
 	if cfg.Open {
 		next = append(next, "This machine has no certificate with its roles. The status shows it as a machine, and it runs a console, once it has one: "+
-			"see \"Close a cluster\" in docs/security.md.")
+			"see \"Close a cluster\" in docs/reference/manual-setup.md.")
 	}
 	return next
 }

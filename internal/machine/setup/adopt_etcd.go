@@ -54,7 +54,7 @@ func UseBuiltinEtcd(ctx context.Context, o *Options) error {
 func checkBuiltinEtcd(ctx context.Context, cfg *machine.Config) error {
 	id := identity(cfg)
 	if m := id.Machine(); !m.Has(trust.Metaserver) || id.State().GetAccess() != metav1.Access_ACCESS_CLOSED {
-		return errors.New(`the members of the built-in etcd authenticate with certificates: close the cluster first (see "Close a cluster" in docs/security.md)`)
+		return errors.New(`the members of the built-in etcd authenticate with certificates: close the cluster first (see "Close a cluster" in docs/reference/manual-setup.md)`)
 	}
 	if cfg.StandaloneEtcd {
 		return nil

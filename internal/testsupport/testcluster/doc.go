@@ -25,6 +25,6 @@
 //	multipath.go   a Linux host that is logged in at all gateways
 //	log.go         the daemons' logs
 //
-// The machines are as in docs/manual-setup.md: the supervisor, the built-in etcd and gateway handovers need real
+// The machines are as in docs/reference/manual-setup.md: the supervisor, the built-in etcd and gateway handovers need real
 // processes, and are tested in test/faults and test/machines.
 package testcluster

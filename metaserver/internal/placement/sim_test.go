@@ -226,7 +226,7 @@ func (s *sim) random() *simDisk {
 	return all[s.rnd.IntN(len(all))]
 }
 
-// TestScenarios has the rows of the table in docs/performance.md.
+// TestScenarios has the rows of the table in docs/reference/measurements.md.
 func TestScenarios(t *testing.T) {
 	if *printTable {
 		fmt.Println("| event | disks | copysets | rounds | parallel | copied, TiB | minimum, TiB | ratio | spread, points | ms per round: mean, max |")

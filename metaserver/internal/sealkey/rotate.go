@@ -50,7 +50,7 @@ func (k *Keys) Start(ctx context.Context, c Cluster) error {
 func (k *Keys) Rotate(ctx context.Context, force bool) error {
 	if k.cluster.Credentials.State().Access != auth.AccessClosed {
 		return apierr.New(apierr.Precondition, "the cluster is not closed, so the holder of the old key could get the new one too: "+
-			"close it first, see ashlar cluster settings and docs/security.md")
+			"close it first, see ashlar cluster settings and docs/reference/manual-setup.md")
 	}
 	if _, err := k.cluster.Credentials.ClusterKey(); err != nil {
 		return err

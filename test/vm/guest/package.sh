@@ -381,8 +381,8 @@ step_adopted() {
   journalctl -b -u ashlar -o cat | not grep -i 'read-only\|permission denied'
 }
 
-# documented PATTERN runs the commands of docs/install.md that match.
-documented() { grep "^    .*$1" /mnt/install.md | bash -ex; }
+# documented PATTERN runs the commands of docs/reference/installation.md that match.
+documented() { grep "^    .*$1" /mnt/installation.md | bash -ex; }
 
 step_release() {
   say install the previous release
