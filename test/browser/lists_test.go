@@ -28,6 +28,7 @@ func TestLists(t *testing.T) {
 	device := b.eval(`document.body.innerText.match(/\/dev\/disk\/by-id\/\S+/)[0]`)
 	b.open("/volumes")
 	b.toggle("Select vm-001")
+	b.eval(`document.querySelector(".pages button").focus()`) // 200 presses of the tabulator away
 	b.press("Next", "vm-102", "Also selected")
 	b.toggle("Select vm-102")
 	search("team=ops", "vm-050")
@@ -65,7 +66,7 @@ func TestLists(t *testing.T) {
 	b.fill("Type", "delete 3 volumes")
 	b.press("Delete", "The trash is empty")
 
-	b.open("/volumes")
+	b.open("/volumes?find=huge")
 	b.fill("Name", "huge")
 	b.fill("Size", "900 TB")
 	b.press("Create", "larger than the free space of its pool")
