@@ -126,14 +126,23 @@ func TestOnHardDisk(t *testing.T) {
 32 25 253:0 / /x/both rw - xfs /dev/mapper/both rw
 33 25 7:0 / /x/loop rw - xfs /dev/loop0 rw
 34 25 0:41 / /x/tmp rw - tmpfs  rw
+35 25 8:32 / /x/7200 rw - xfs /dev/sdc rw
+36 25 8:48 / /x/no-rate rw - xfs /dev/sdd rw
+37 25 8:64 / /x/vmware rw - xfs /dev/sde rw
 `, map[string]map[string]string{
+		"sdc": {"dev": "8:32", "queue/rotational": "1", "device/vendor": "QEMU", "device/vpd_pgb1": "\x00\xb1\x00\x3c\x1c\x20"},
+		"sdd": {"dev": "8:48", "queue/rotational": "1", "device/vpd_pgb1": "\x00\xb1\x00\x3c\x00\x00"},
+		"sde": {"dev": "8:64", "queue/rotational": "1", "device/vendor": "VMware  ", "device/model": "Virtual disk    "},
 		"vda": {"dev": "254:0", "queue/rotational": "1"},
 		"sda": {"dev": "8:0", "queue/rotational": "1"}, "sda/sda1": {"dev": "8:1", "partition": "1"},
 		"sdb":   {"dev": "8:16", "queue/rotational": "0"},
 		"dm-0":  {"dev": "253:0", "dm/name": "both", "slaves/sda1": "", "slaves/sdb": ""},
 		"loop0": {"dev": "7:0", "queue/rotational": "1", "loop/backing_file": "/image"},
 	})
-	for dir, want := range map[string]bool{"/x/hdd/d": true, "/x/both": true, "/x/ssd": false, "/x/loop": false, "/x/tmp": false, "/x": false} {
+	for dir, want := range map[string]bool{
+		"/x/hdd/d": true, "/x/both": true, "/x/7200": true,
+		"/x/ssd": false, "/x/loop": false, "/x/tmp": false, "/x": false, "/x/no-rate": false, "/x/vmware": false,
+	} {
 		if got := s.OnHardDisk(dir); got != want {
 			t.Errorf("%s: %v", dir, got)
 		}

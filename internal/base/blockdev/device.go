@@ -2,6 +2,7 @@ package blockdev
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -34,7 +35,7 @@ type Device struct {
 	ReadOnly bool
 	// Hidden marks a device without a node in /dev, such as one path of an NVMe namespace.
 	Hidden bool
-	// Rotational is what the driver reports. Virtual disks claim it whatever stores them.
+	// Rotational means that the device is known to be a hard disk.
 	Rotational bool
 	// Multipath marks a device whose Members are paths to one drive.
 	Multipath bool
@@ -117,13 +118,13 @@ func (s System) Device(name string) (Device, error) {
 
 // identify reads what a whole disk reports about itself. NVMe, virtio and SCSI each keep it in different files.
 func (s System) identify(d *Device, dir string) {
-	d.Rotational = attribute(dir, "queue/rotational") == "1"
 	d.Vendor, d.Model = clean(attribute(dir, "device/vendor"), textMax), attribute(dir, "device/model")
 	// libata reports the vendor ATA for all disks, and virtio a PCI id.
 	if d.Vendor != "ATA" && !strings.HasPrefix(d.Vendor, "0x") && !strings.HasPrefix(d.Model, d.Vendor) {
 		d.Model = d.Vendor + " " + d.Model
 	}
 	d.Model = clean(d.Model, textMax)
+	d.Rotational = rotates(d, dir)
 	page := ""
 	if b, err := os.ReadFile(filepath.Join(dir, "device/vpd_pg80")); err == nil && len(b) > 4 {
 		page = clean(string(b[4:min(len(b), 4+int(b[2])<<8+int(b[3]))]), textMax) // SPC-4, Unit Serial Number VPD page
@@ -136,6 +137,25 @@ func (s System) identify(d *Device, dir string) {
 	case d.BackingFile != "" && !strings.HasSuffix(d.BackingFile, " (deleted)"):
 		d.Medium = d.BackingFile + "@" + attribute(dir, "loop/offset")
 	}
+}
+
+// virtualModels begin the models of the SCSI and SATA disks of hypervisors.
+var virtualModels = []string{"QEMU ", "VMware ", "Msft ", "Google ", "VBOX ", "NUTANIX "}
+
+// rotates reports whether a whole disk is a hard disk. Linux says so of every disk that does not deny it, and virtual disks
+// do not, whatever stores them.
+func rotates(d *Device, dir string) bool {
+	if attribute(dir, "queue/rotational") != "1" {
+		return false
+	}
+	// SBC-3, Block Device Characteristics VPD page. Not all disks have it, and older kernels do not show it.
+	if page, err := os.ReadFile(filepath.Join(dir, "device/vpd_pgb1")); err == nil && len(page) >= 6 {
+		const slowestRate = 0x401 // 0 is unknown, and 1 is no rotation
+		return binary.BigEndian.Uint16(page[4:]) >= slowestRate
+	}
+	virtual := strings.HasPrefix(d.Name, "vd") || strings.HasPrefix(d.Name, "xvd") || d.BackingFile != "" ||
+		slices.ContainsFunc(virtualModels, func(prefix string) bool { return strings.HasPrefix(d.Model, prefix) })
+	return !virtual
 }
 
 // udev returns a property of a device from udev's database, or "".
@@ -246,8 +266,5 @@ func (s System) OnHardDisk(dir string) bool {
 		dir = abs
 	}
 	d, ok := s.deviceOfDir(dir)
-	return ok && slices.ContainsFunc(s.Below(d), func(drive Device) bool {
-		virtual := strings.HasPrefix(drive.Name, "vd") || strings.HasPrefix(drive.Name, "xvd") || drive.BackingFile != ""
-		return drive.Rotational && !virtual
-	})
+	return ok && slices.ContainsFunc(s.Below(d), func(drive Device) bool { return drive.Rotational })
 }
