@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -18,6 +19,9 @@ const knownVersionsMax = 1 << 14
 
 // ErrNoVersions means that the server or the access key does not allow a listing of versions.
 var ErrNoVersions = errors.New("the versions of objects cannot be listed")
+
+// ErrNoVersionIDs is an ErrNoVersions that no access key cures. Google Cloud Storage lists versions with other tags than S3.
+var ErrNoVersionIDs = fmt.Errorf("%w: the server lists them without ids", ErrNoVersions)
 
 // Versions is a view of an S3 bucket, in which every object exists that still has a version, even behind a delete marker.
 // It has the content of its last version from before a time or, if it is younger, of its first. Only the reads of the view
@@ -48,6 +52,9 @@ func OpenVersions(ctx context.Context, b Bucket, before time.Time) (*Versions, e
 	}
 	if len(page.Versions)+len(page.DeleteMarkers) == 0 { // it is empty, or the server has sent an ordinary listing
 		return nil, nil
+	}
+	if slices.ContainsFunc(page.Versions, func(o types.ObjectVersion) bool { return aws.ToString(o.VersionId) == "" }) {
+		return nil, ErrNoVersionIDs
 	}
 	v.mu.known = map[string]*string{}
 	return v, nil

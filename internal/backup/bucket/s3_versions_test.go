@@ -3,6 +3,8 @@ package bucket_test
 import (
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -49,5 +51,20 @@ func TestVersions(t *testing.T) {
 	history, err := view.History(ctx, "d/x-1", 20, 5)
 	if got := fmt.Sprintf("%s", history); err != nil || got != "[overw overw overw overw d/x-1 d/x-1 repla]" {
 		t.Errorf("the history is %s: %v", got, err)
+	}
+}
+
+// TestVersionsWithoutIDs: Google Cloud Storage has Generation in place of VersionId. Without an id, a view would read the current object.
+func TestVersionsWithoutIDs(t *testing.T) {
+	for tag, want := range map[string]error{"Generation": bucket.ErrNoVersions, "VersionId": nil} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintf(w, "<ListBucketResult><Name>bucket</Name><IsTruncated>false</IsTruncated>"+
+				"<Version><Key>a</Key><%s>1</%[1]s><IsLatest>true</IsLatest></Version></ListBucketResult>", tag)
+		}))
+		t.Cleanup(server.Close)
+		view, err := bucket.OpenVersions(t.Context(), open(t, configFor(server.URL)), time.Now())
+		if !errors.Is(err, want) || (view == nil) != (want != nil) {
+			t.Errorf("%s: got %v, want %v", tag, err, want)
+		}
 	}
 }

@@ -33,6 +33,9 @@ func NewPast(ctx context.Context, b bucket.Bucket, before time.Time) (*Past, err
 	p := &Past{Bucket: b, before: before.Truncate(time.Second)}
 	versions, err := bucket.OpenVersions(ctx, b, p.before)
 	switch {
+	case errors.Is(err, bucket.ErrNoVersionIDs):
+		p.notes = []string{"This server's versions of objects cannot be used, so deleted and overwritten objects are not found. " +
+			"If the bucket keeps versions, first restore them with the provider's own tools."}
 	case errors.Is(err, bucket.ErrNoVersions):
 		p.notes = []string{"The versions of objects cannot be listed. If the bucket has object lock or versioning, deleted backups are " +
 			"found only with an access key that has s3:ListBucketVersions and s3:GetObjectVersion."}

@@ -66,7 +66,7 @@ func (r *Repository) openWithoutConfig(ctx context.Context, o Options, cause err
 		return fmt.Errorf("%w, and its %s is not valid: check the URL, or remove that file", ErrNoRepository, configName)
 	case o.Create && o.ID == "":
 		return r.create(ctx)
-	case versionsErr != nil:
+	case versionsErr != nil && !errors.Is(versionsErr, bucket.ErrNoVersionIDs):
 		return fmt.Errorf("%w (%s is missing): check the URL. %s", ErrNoRepository, configName, versionsHint)
 	}
 	return fmt.Errorf("%w (%s is missing): check the URL and the mount", ErrNoRepository, configName)
