@@ -34,8 +34,8 @@ type hostLogin struct {
 }
 
 type hostDisk struct {
-	lun          uint16
-	naa, product string
+	lun                  uint16
+	naa, serial, product string
 }
 
 type hostSession struct {
@@ -210,6 +210,7 @@ func (h *scriptHost) scan(s *hostSession) {
 			continue
 		}
 		d.product = strings.TrimSpace(string(standard[16:32]))
+		d.serial = string(ask(d.lun, 0x12, 1, 0x80, 0, 255)[4:])
 		designators := ask(d.lun, 0x12, 1, 0x83, 0, 255)[4:]
 		for designators[1]&0x3f != 3 { // the NAA of the logical unit
 			designators = designators[4+designators[3]:]
@@ -391,7 +392,18 @@ type windowsHost struct {
 	discovery          []string
 	// numbers has a key for each disk number.
 	numbers []string
+	role    clusterRole
 }
+
+// clusterRole is how Get-Disk shows the shared disks of a failover cluster on one of its nodes.
+type clusterRole string
+
+const (
+	ownsAllDisks clusterRole = ""
+	// A node that owns no disk gets them without a number, or not at all.
+	disksWithoutNumber clusterRole = "without a number"
+	disksNotListed     clusterRole = "not listed"
+)
 
 func newWindows(t *testing.T, name string, routes map[string]string) *windowsHost {
 	h := &windowsHost{scriptHost: newScriptHost(t, name, routes, "cmdlets.ps1", "pwsh", "-NoProfile", "-NonInteractive", "-File")}
@@ -486,7 +498,19 @@ func (h *windowsHost) list(name string) (list []object) {
 		}
 	case "drives":
 		for _, s := range h.sessions {
-			list = append(list, h.disks(s)...)
+			for _, d := range s.disks {
+				number, bus := h.drive(s, d)
+				list = append(list, object{"Index": number, "SerialNumber": d.serial, "PNPDeviceID": bus + `\DISK&VEN_ASHLAR`})
+			}
+		}
+	case "devices":
+		for _, s := range h.sessions {
+			var devices []object
+			for _, d := range s.disks {
+				number, _ := h.drive(s, d)
+				devices = append(devices, object{"DeviceNumber": number})
+			}
+			list = append(list, object{"SessionId": s.id(), "Devices": devices})
 		}
 	default:
 		h.t.Errorf("%s is no call", name)
@@ -505,18 +529,29 @@ func sessionObject(s *hostSession) object {
 	return o
 }
 
-// disks has the fields of Get-Disk and those of Win32_DiskDrive. Without MPIO, each path is a disk.
+// disks has the fields of Get-Disk.
 func (h *windowsHost) disks(s *hostSession) (list []object) {
+	if h.role == disksNotListed {
+		return nil
+	}
 	for _, d := range s.disks {
-		key, bus := d.naa+s.id(), "SCSI"
-		if slices.Contains(h.claimed, d.product) {
-			key, bus = d.naa, "MPIO"
+		disk := object{"Number": nil, "UniqueId": strings.ToUpper(d.naa)}
+		if h.role == ownsAllDisks {
+			disk["Number"], _ = h.drive(s, d)
 		}
-		if !slices.Contains(h.numbers, key) {
-			h.numbers = append(h.numbers, key)
-		}
-		number := slices.Index(h.numbers, key)
-		list = append(list, object{"Number": number, "UniqueId": strings.ToUpper(d.naa), "Index": number, "PNPDeviceID": bus + `\DISK&VEN_ASHLAR`})
+		list = append(list, disk)
 	}
 	return list
+}
+
+// drive returns the number and the bus of a disk's device. Without MPIO, each path is a device.
+func (h *windowsHost) drive(s *hostSession, d hostDisk) (number int, bus string) {
+	key, bus := d.naa+s.id(), "SCSI"
+	if slices.Contains(h.claimed, d.product) {
+		key, bus = d.naa, "MPIO"
+	}
+	if !slices.Contains(h.numbers, key) {
+		h.numbers = append(h.numbers, key)
+	}
+	return slices.Index(h.numbers, key), bus
 }

@@ -29,7 +29,7 @@ type scriptGroup struct {
 }
 
 func newScriptGroup(t *testing.T, system string) *scriptGroup {
-	chap := chapOf{`-o'neil’ "$(id)" \n`, "s 'é\"$x`id`\\ *"}
+	chap := chapOf{`-o'neil’ "$(id)" \n SECRET`, "s 'é\"$x`id`\\ *"}
 	g := &scriptGroup{t: t, cl: e2e.StartCluster(t, cluster.Options{Gateways: 3}), system: system, secret: "CHAP_SECRET=" + chap.secret}
 	g.routes = map[string]string{portalA: g.cl.Portals[0], portalB: g.cl.Portals[1], g.cl.Portals[2]: g.cl.Portals[2]}
 	g.admin("volume", "create", "first", "--size", "16MiB")
@@ -213,9 +213,36 @@ func TestWindowsScript(t *testing.T) {
 	}
 	h = newWindows(t, scriptInitiator, g.routes)
 	for _, secret := range []string{"the-first-secret", "the-next-secret"} {
-		script = g.admin("volume", "bind", "second", "--to", scriptInitiator, "--chap-user", "u", "--chap-secret-file", secretFile(t, secret), "--commands", "windows")
+		script = g.admin("volume", "bind", "second", "--to", scriptInitiator, "--chap-user", "SECRETARIAT", "--chap-secret-file", secretFile(t, secret), "--commands", "windows")
 		h.run(strings.ReplaceAll(script, "SECRET", "'"+secret+"'"), false, "this host gets one path", "EDITION=client")
 	}
 	h.reboot()
 	h.wantPaths("without MPIO, after a new secret and a reboot", 1, h.stored[0].portal)
+}
+
+// TestWindowsScriptInFailoverCluster runs the script on a node that owns none of the disks.
+func TestWindowsScriptInFailoverCluster(t *testing.T) {
+	g := newScriptGroup(t, "windows")
+	for _, role := range []clusterRole{disksWithoutNumber, disksNotListed} {
+		when := "with disks " + string(role)
+		secret := g.chooseSecret("the-first-secret")
+		script := g.script(portalA, portalB)
+		h := newWindows(t, scriptInitiator, g.routes)
+		h.role = role
+		h.needsRestart = true
+		h.run(script, true, "MPIO has not claimed disk 0", secret)
+		h.run(script, true, "MPIO has not claimed all disks", secret)
+		h.claimed = h.supported
+		h.reboot()
+
+		g.admin("target", "map", "g", "second")
+		secret = g.chooseSecret("the-next-secret")
+		script = g.script(portalA, portalB)
+		h.run(script, false, "is logged in to g", secret)
+		h.wantLastingPaths(when, 2, portalA, portalB)
+
+		g.admin("target", "unmap", "--yes", "g", "second")
+		h.run(script, true, "volume second has no path", secret)
+		h.disconnect()
+	}
 }

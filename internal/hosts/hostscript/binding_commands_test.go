@@ -3,6 +3,8 @@ package hostscript
 import (
 	"strings"
 	"testing"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
 // TestWildcardPortal: an address that stands for all of a gateway's is in no command for the host.
@@ -33,8 +35,14 @@ func TestQuoted(t *testing.T) {
 
 // TestPlaceholder: programs put the secret into the commands by replacing the word SECRET.
 func TestPlaceholder(t *testing.T) {
+	b := bound("SECRETARIAT", up("a", "10.0.0.1:3260"))
+	b.Volume = "TOP-SECRET"
+	b.volume = &metav1.Volume{Name: b.Volume, Naa: []byte{0x6a}}
+	if text := strings.Join(b.Commands(FindSystem("qemu")), "\n"); strings.Count(text, "SECRET") != 1 {
+		t.Errorf("the word is not there exactly once:\n%s", text)
+	}
 	for _, system := range []string{"linux", "windows", "esxi"} {
-		text := strings.Join(bound("u", up("a", "10.0.0.1:3260")).Commands(FindSystem(system)), "\n")
+		text := strings.Join(b.Commands(FindSystem(system)), "\n")
 		if strings.Count(text, "SECRET") != 1 || !strings.Contains(text, " SECRET\n") {
 			t.Errorf("%s: the word is not there exactly once, at the end of a line:\n%s", system, text)
 		}

@@ -31,7 +31,7 @@ func (q qemuLogin) storeSecret() []string {
 	}
 	secret := "SECRET"
 	if q.host.GetChapSecret() != "" {
-		secret = quoteShell(q.host.GetChapSecret())
+		secret = shellValue(q.host.GetChapSecret())
 	}
 	return []string{"install -m 600 /dev/null " + q.secretID(), "printf %s " + secret + " >" + q.secretID()}
 }
@@ -62,7 +62,7 @@ func (q qemuLogin) command(lun *metav1.LUN) string {
 func (q qemuLogin) text(luns []*metav1.LUN) string {
 	lines := q.storeSecret()
 	for _, l := range luns {
-		lines = append(lines, "# volume "+l.GetVolume(), q.command(l))
+		lines = append(lines, "# volume "+shellValue(l.GetVolume()), q.command(l))
 	}
 	return strings.Join(append(lines, ""), "\n")
 }
@@ -83,4 +83,4 @@ func (q qemuLogin) notes(portals int) (notes []string) {
 
 // quoteQEMU returns text as a QEMU option value on a shell command line. Commas are doubled, because a single one would
 // end the value.
-func quoteQEMU(text string) string { return quoteShell(strings.ReplaceAll(text, ",", ",,")) }
+func quoteQEMU(text string) string { return shellValue(strings.ReplaceAll(text, ",", ",,")) }

@@ -125,12 +125,16 @@ func TestESXiSettings(t *testing.T) {
 
 func TestWindowsValues(t *testing.T) {
 	v := awkwardValues()
-	v.volumes = []*metav1.Volume{{Id: 0x1a, Name: "old", Naa: []byte{0x6a}}, {Name: "new", Naa: []byte{0x6b}, ProductId: productid.Shared}}
+	v.volumes = []*metav1.Volume{
+		{Id: 0x1a, Name: "old", Naa: []byte{0x6a}, Serial: "a"},
+		{Name: "new", Naa: []byte{0x6b}, Serial: "b", ProductId: productid.Shared},
+	}
 	script := windowsScript(v)
 	if strings.ContainsFunc(script, func(r rune) bool { return r > unicode.MaxASCII }) {
 		t.Errorf("the script depends on the code page:\n%s", script)
 	}
-	if want := "  '6A' = 'old'\n  '6B' = 'new'\n}\n$products = @(\n  'VOLUME'\n  '0000001A VOL'\n)"; !strings.Contains(script, want) {
+	const want = "  '6A' = 'old'\n  '6B' = 'new'\n}\n$serials = @{\n  '6A' = 'a'\n  '6B' = 'b'\n}\n$products = @(\n  'VOLUME'\n  '0000001A VOL'\n)"
+	if !strings.Contains(script, want) {
 		t.Errorf("the script lacks\n%s", want)
 	}
 }

@@ -1,6 +1,7 @@
 package hostscript
 
 import (
+	"cmp"
 	_ "embed"
 	"encoding/base64"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/diskid"
 	"github.com/ashlar-storage/ashlar/internal/control/productid"
 	"github.com/ashlar-storage/ashlar/internal/hosts/host"
@@ -71,14 +73,14 @@ func linuxScript(v *scriptValues) string {
 	var wwids strings.Builder
 	for _, volume := range v.volumes {
 		if names := diskid.Of(volume); names.WWID != "3"+linuxKey(names) {
-			fmt.Fprintf(&wwids, "%s) wwid=%s ;; ", quoteShell(linuxKey(names)), quoteShell(names.WWID))
+			fmt.Fprintf(&wwids, "%s) wwid=%s ;; ", shellValue(linuxKey(names)), shellValue(names.WWID))
 		}
 	}
 	return shellScript(v, linuxKey, "find_wwid() { case $1 in "+wwids.String()+"*) wwid=3$1 ;; esac; }\n"+
 		"multipath="+string(v.multipath)+"\n"+
-		"multipath_file="+quoteShell(host.MultipathConfigFile)+"\n"+
-		"multipath_keywords="+quoteShell(host.MultipathNewKeywords)+"\n"+
-		"multipath_text="+quoteShell(strings.TrimSuffix(config, "\n"))+"\n", linuxText)
+		"multipath_file="+shellValue(host.MultipathConfigFile)+"\n"+
+		"multipath_keywords="+shellValue(host.MultipathNewKeywords)+"\n"+
+		"multipath_text="+shellValue(strings.TrimSuffix(config, "\n"))+"\n", linuxText)
 }
 
 // linuxKey returns the word by which the script knows a volume's disks. The function paths derives it from sysfs in the same way.
@@ -101,24 +103,24 @@ func esxiScript(v *scriptValues) string {
 // shellScript returns a script for the POSIX shell. Its arguments are the portals, and its function "credentials" sets the
 // CHAP settings of $initiator.
 func shellScript(v *scriptValues, key func(diskid.Names) string, systemValues, systemText string) string {
-	s := fmt.Sprintf("#!/bin/sh\n%s(\ntarget=%s\ngroup=%s\nset --", scriptComment, quoteShell(v.target), quoteShell(v.group))
+	s := fmt.Sprintf("#!/bin/sh\n%s(\ntarget=%s\ngroup=%s\nset --", scriptComment, shellValue(v.target), shellValue(v.group))
 	for _, p := range v.portals {
-		s += " " + quoteShell(p.String())
+		s += " " + shellValue(p.String())
 	}
 	var cases strings.Builder
 	unknown := "    *) return 1 ;;\n"
 	for _, i := range v.hosts {
-		pattern := quoteShell(strings.ToLower(i.GetName()))
+		pattern := shellValue(strings.ToLower(i.GetName()))
 		if i.GetName() == "*" {
 			pattern = "*"
 			unknown = ""
 		}
-		cases.WriteString("    " + pattern + ") user=" + quoteShell(i.GetChapUser()))
+		cases.WriteString("    " + pattern + ") user=" + shellValue(i.GetChapUser()))
 		if i.GetChapSecret() != "" {
-			cases.WriteString(" secret=" + quoteShell(i.GetChapSecret()))
+			cases.WriteString(" secret=" + shellValue(i.GetChapSecret()))
 		}
 		if i.GetMutualUser() != "" {
-			cases.WriteString(" mutual_user=" + quoteShell(i.GetMutualUser()))
+			cases.WriteString(" mutual_user=" + shellValue(i.GetMutualUser()))
 		}
 		cases.WriteString(" ;;\n")
 	}
@@ -130,9 +132,9 @@ func shellScript(v *scriptValues, key func(diskid.Names) string, systemValues, s
 		volumes = append(volumes, key(diskid.Of(volume))+" "+volume.GetName())
 	}
 	return s + "\ncredentials() {\n  case $initiator in\n" + cases.String() + unknown + "  esac\n}\n" +
-		"volumes=" + quoteShell(strings.Join(volumes, "\n")) + "\n" +
-		"cluster_portals=" + quoteShell(strings.Join(others, "\n")) + "\n" +
-		"allow=" + quoteShell(v.allow) + "\n" +
+		"volumes=" + shellValue(strings.Join(volumes, "\n")) + "\n" +
+		"cluster_portals=" + shellValue(strings.Join(others, "\n")) + "\n" +
+		"allow=" + shellValue(v.allow) + "\n" +
 		v.secrets.shell + systemValues + "\n" + commonText + "\n" + systemText + ")\n"
 }
 
@@ -159,6 +161,11 @@ func windowsScript(v *scriptValues) string {
 			products = append(products, product)
 		}
 	}
+	s.WriteString("}\n$serials = @{\n")
+	for _, volume := range v.volumes {
+		serial := cmp.Or(string(volume.GetIdentity().GetSerial()), volume.GetSerial())
+		fmt.Fprintf(&s, "  %s = %s\n", asciiPowerShell(diskid.Of(volume).Windows), asciiPowerShell(format.Escape(strings.Trim(serial, " \x00"))))
+	}
 	s.WriteString("}\n$products = @(\n")
 	for _, product := range products {
 		fmt.Fprintf(&s, "  %s\n", asciiPowerShell(product))
@@ -171,10 +178,20 @@ func windowsScript(v *scriptValues) string {
 
 // asciiPowerShell returns an expression for text that has only ASCII characters. Windows PowerShell reads a file in the
 // system's code page, in which a part of a UTF-8 character can be a quotation mark. It always quotes, because
-// "-Verbose", "@args" and "1kb" are not strings otherwise.
+// "-Verbose", "@args" and "1kb" are not strings otherwise. Like shellValue, it splits the word SECRET.
 func asciiPowerShell(text string) string {
-	if !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
-		return "'" + strings.ReplaceAll(text, "'", "''") + "'"
+	expression := "'" + strings.ReplaceAll(text, "'", "''") + "'"
+	if strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
+		expression = "([Text.Encoding]::UTF8.GetString([Convert]::FromBase64String('" + base64.StdEncoding.EncodeToString([]byte(text)) + "')))"
 	}
-	return "([Text.Encoding]::UTF8.GetString([Convert]::FromBase64String('" + base64.StdEncoding.EncodeToString([]byte(text)) + "')))"
+	if !strings.Contains(expression, "SECRET") {
+		return expression
+	}
+	return "(" + strings.ReplaceAll(expression, "SECRET", "SECRE' + 'T") + ")"
+}
+
+// shellValue returns text as one shell word. It splits the word SECRET, so that a program that replaces the placeholder
+// does not put the secret into a name.
+func shellValue(text string) string {
+	return strings.ReplaceAll(quoteShell(text), "SECRET", "SECRE''T")
 }

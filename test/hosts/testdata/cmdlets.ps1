@@ -18,8 +18,13 @@ function Get-InitiatorPort { Send-Call initiator }
 function Update-HostStorageCache { Send-Call rescan }
 function Get-Disk { [CmdletBinding()] param([Parameter(Mandatory)]$iSCSISession) Send-Call disks $iSCSISession.SessionIdentifier }
 function Get-CimInstance {
-  param($Namespace, [ValidateSet('MSiSCSIInitiator_PersistentLoginClass', 'Win32_DiskDrive')]$ClassName)
-  if ($Namespace) { Send-Call stored } else { Send-Call drives }
+  [CmdletBinding()] param($Namespace = 'root/cimv2', $ClassName)
+  switch ("$Namespace/$ClassName") {
+    root/wmi/MSiSCSIInitiator_PersistentLoginClass { Send-Call stored }
+    root/wmi/MSiSCSIInitiator_SessionClass { Send-Call devices }
+    root/cimv2/Win32_DiskDrive { Send-Call drives }
+    default { throw "Invalid class $_" }
+  }
 }
 
 if ($env:EDITION -ne 'client') {

@@ -52,13 +52,42 @@ function Remove-DiscoveryPortal($portal) { # sessions do not depend on it
     Remove-IscsiTargetPortal -Confirm:$false -ErrorAction Stop
 }
 
+# In a failover cluster, Get-Disk has no number for a disk that another node owns, or leaves the disk out. So a disk is known by
+# its UniqueId. Its number only tells apart the copies of a disk that MPIO has not claimed.
 function Get-SessionDisk($sessions) {
-  $sessions | Where-Object IsConnected | ForEach-Object { Get-Disk -iSCSISession $_ -ErrorAction SilentlyContinue } | Sort-Object Number -Unique
+  $sessions | Where-Object IsConnected | ForEach-Object {
+    $listed = @(Get-Disk -iSCSISession $_ -ErrorAction SilentlyContinue)
+    $listed
+    Get-UnlistedDisk $_ $listed
+  } | Sort-Object UniqueId, Number -Unique
 }
 
-function Get-SingleDisk($sessions) { # returns the disks that MPIO has not claimed
-  $claimed = @(Get-CimInstance -ClassName Win32_DiskDrive | Where-Object PNPDeviceID -like 'MPIO\*' | ForEach-Object Index)
-  Get-SessionDisk $sessions | Where-Object { $_.Number -notin $claimed }
+function Get-UnlistedDisk($session, $listed) { # returns the other disks that the initiator reports for a session
+  $ids = @($listed | ForEach-Object UniqueId)
+  if (-not ($volumes.Keys | Where-Object { $_ -notin $ids })) { return }
+  $numbers = @(Get-CimInstance -Namespace root/wmi -ClassName MSiSCSIInitiator_SessionClass -ErrorAction SilentlyContinue |
+    Where-Object SessionId -eq $session.SessionIdentifier | ForEach-Object { $_.Devices } | ForEach-Object { $_.DeviceNumber })
+  $listedNumbers = @($listed | ForEach-Object Number)
+  foreach ($drive in Get-CimInstance -ClassName Win32_DiskDrive | Where-Object { $_.Index -in $numbers -and $_.Index -notin $listedNumbers }) {
+    $serial = "$($drive.SerialNumber)".Trim()
+    $id = @($serials.Keys | Where-Object { $serial -and $serials[$_] -ceq $serial })
+    if ($id.Count -ne 1) { $id = @("drive $($drive.Index)") }
+    if ($id[0] -notin $ids) { [pscustomobject]@{ UniqueId = $id[0]; Number = $drive.Index } }
+  }
+}
+
+function Get-SingleDisk($sessions) { # returns the numbers of the disks that MPIO has not claimed
+  $drives = @(Get-CimInstance -ClassName Win32_DiskDrive)
+  $claimed = @($drives | Where-Object PNPDeviceID -like 'MPIO\*' | ForEach-Object Index)
+  Get-SessionDisk $sessions | ForEach-Object {
+    # A disk without a number may be any drive of this vendor.
+    if ($null -eq $_.Number) { $drives | Where-Object PNPDeviceID -like '*VEN_ASHLAR*' | ForEach-Object Index } else { $_.Number }
+  } | Where-Object { $_ -notin $claimed } | Sort-Object -Unique
+}
+
+function Get-MissingDisk($session, $others) { # returns the disks of a session that the other sessions lack
+  $found = @(Get-SessionDisk $others | ForEach-Object { "$($_.UniqueId) $($_.Number)" })
+  Get-SessionDisk $session | Where-Object { "$($_.UniqueId) $($_.Number)" -notin $found }
 }
 
 function Get-DiskProblem($at) { # returns what keeps a volume from being one disk with a path through each portal
@@ -72,14 +101,13 @@ function Get-DiskProblem($at) { # returns what keeps a volume from being one dis
     $found = @(Get-SessionDisk @(Get-TargetSession $portal) | ForEach-Object UniqueId)
     $volumes.Keys | Where-Object { $_ -notin $found } | ForEach-Object { "volume $($volumes[$_]) has no path through $($portal.Address):$($portal.Port)" }
   }
-  if ($mpio) { Get-SingleDisk $sessions | ForEach-Object { "MPIO has not claimed disk $($_.Number)" } }
+  if ($mpio) { Get-SingleDisk $sessions | ForEach-Object { "MPIO has not claimed disk $_" } }
 }
 
 function Stop-Session($session) { # ends a session, unless a disk depends on it
   $spare = {
     $others = @(Get-TargetSession | Where-Object { $_.IsConnected -and $_.SessionIdentifier -ne $session.SessionIdentifier })
-    $numbers = @(Get-SessionDisk $others | ForEach-Object Number)
-    $others -and ($numbers.Count -or -not $volumes.Count) -and -not (Get-SessionDisk $session | Where-Object { $_.Number -notin $numbers })
+    $others -and (@(Get-SessionDisk $others).Count -or -not $volumes.Count) -and -not (Get-MissingDisk $session $others)
   }
   $command = "Disconnect-IscsiTarget -NodeAddress '$target' -SessionIdentifier $($session.SessionIdentifier)"
   try {
@@ -125,7 +153,7 @@ function Update-Path($portal) {
     Register-IscsiSession -SessionIdentifier $new.SessionIdentifier -IsMultipathEnabled $mpio @secret -ErrorAction Stop | Out-Null
   }
   if ($old) {
-    $complete = Wait-For { -not (Get-SessionDisk $old[0] | Where-Object { $_.Number -notin @(Get-SessionDisk $new | ForEach-Object Number) }) }
+    $complete = Wait-For { -not (Get-MissingDisk $old[0] $new) }
     if (-not $complete) { throw 'the new session lacks a disk of the old one, which stays' }
     Stop-Session $old[0]
   }
@@ -157,7 +185,7 @@ if ($mpio) {
   if ($unsupported) { Update-MPIOClaimedHW -Confirm:$false -ErrorAction SilentlyContinue | Out-Null } # the disks show whether it has worked
 }
 Update-HostStorageCache
-if ($mpio -and -not (Wait-For { -not (Get-SingleDisk @(Get-TargetSession)) })) {
+if ($mpio -and -not (Wait-For { -not @(Get-SingleDisk @(Get-TargetSession)).Count })) {
   throw "MPIO has not claimed all disks of ${group}. If its volumes have changed, print the script again. Otherwise restart this host, and run the script again."
 }
 
@@ -200,5 +228,8 @@ if ($reconnecting.Count -gt $down.Count) { $reconnecting | ForEach-Object { Stop
 if (-not (Wait-For { -not (Get-DiskProblem $portals) })) {
   throw "Each volume must be one disk with all its paths, but $(@(Get-DiskProblem $portals) -join '; '). If the volumes of $group have changed, print the script again. If MPIO has not claimed a disk, restart this host."
 }
-foreach ($disk in Get-SessionDisk @(Get-TargetSession)) { Write-Host "disk $($disk.Number) is $($disk.UniqueId) $($volumes[$disk.UniqueId])" }
+foreach ($disk in Get-SessionDisk @(Get-TargetSession) | Sort-Object Number) {
+  $which = if ($null -eq $disk.Number) { 'a disk of another node' } else { "disk $($disk.Number)" }
+  Write-Host "$which is $($disk.UniqueId) $($volumes[$disk.UniqueId])"
+}
 Write-Host "$initiator is logged in to $group at $(@($portals | ForEach-Object { "$($_.Address):$($_.Port)" }) -join ' ')"
