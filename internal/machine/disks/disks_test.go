@@ -131,6 +131,9 @@ func TestDiskIsFormattedOnce(t *testing.T) {
 	l.Says(l.Sh("cat %s/LOCK", l.add(nil, device).Disks[0].Dir), "data")
 }
 
+// passDryRun begins a script for mkfs.xfs whose other lines concern only the run that writes.
+const passDryRun = `[ "$1" != -N ] || exec $real "$@"; `
+
 func TestInterruptedFormat(t *testing.T) {
 	l := newDiskLab(t)
 	if l == nil {
@@ -139,7 +142,7 @@ func TestInterruptedFormat(t *testing.T) {
 	device := l.Loop("a")
 	unfinish := `printf '\001' | dd of=` + device + " bs=1 seek=126 conv=fsync status=none"
 	for _, script := range []string{"exit 1", `$real "$@"; ` + unfinish + "; exit 1", "exit 1"} {
-		undo := l.tool("mkfs.xfs", script)
+		undo := l.tool("mkfs.xfs", passDryRun+script)
 		p, err := l.plan(nil, device)
 		l.Must(err)
 		l.Says(p.Apply(t.Context(), -1, -1), "run the command again")
@@ -149,7 +152,7 @@ func TestInterruptedFormat(t *testing.T) {
 	l.Says(err, "add --format")
 
 	// It is stopped after mkfs has finished, and somebody stores data before the next run.
-	undo := l.tool("mkfs.xfs", `$real "$@"; exit 1`)
+	undo := l.tool("mkfs.xfs", passDryRun+`$real "$@"; exit 1`)
 	p, err := l.plan(nil, device)
 	l.Must(err)
 	l.Says(p.Apply(t.Context(), -1, -1), "cannot format")

@@ -12,6 +12,7 @@
 //  3. Nothing else erases data, except Erase and EraseDrive, whose callers name the owner. ForgetKeys wipes only disks
 //     without data.
 //  4. A disk is known by the UUID in its superblock or LUKS header. The content of its file system never hides it.
+//     A new file system leaves the end of its device free. For one that does not, packaging/61-ashlar-disks.rules corrects udev.
 //  5. After an interruption at any point, Check and Apply with the same request finish the work.
 //
 // The files:

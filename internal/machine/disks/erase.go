@@ -90,7 +90,7 @@ func (h Host) EraseDrive(ctx context.Context, e Erasure, d Device, progress func
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	zero := func(at, length int64) error { // the claim does not keep out another machine that sees the drive
-		c, err := identify(d.node)
+		c, _, err := readIdentity(d.node)
 		if err != nil || c.uuid == "" || c.uuid != e.UUID {
 			return errors.Join(fmt.Errorf("it no longer has the UUID %s", e.UUID), err)
 		}

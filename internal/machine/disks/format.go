@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 	"uuid"
 
@@ -321,12 +322,34 @@ func (h Host) format(ctx context.Context, d *Planned, c deviceContent) (uuid str
 	return uuid, makeXFS(ctx, d.device, "-m", "uuid="+uuid) // without -f, mkfs.xfs looks for signatures too
 }
 
-// makeXFS durably makes a file system with the label diskLabel.
+// makeXFS durably makes a file system with the label diskLabel. It ends raidBytes before the device does, so that no host's
+// data can be taken for the metadata of a RAID.
 func makeXFS(ctx context.Context, d blockdev.Device, args ...string) error {
-	if _, _, err := runTool(ctx, "mkfs.xfs", "xfsprogs", append(args, "-q", "-L", diskLabel, d.Path)...); err != nil {
+	size := (d.Size - raidBytes) &^ (1<<20 - 1)
+	args = append(args, "-d", fmt.Sprint("size=", size), "-L", diskLabel, d.Path)
+	defaults, _, err := runTool(ctx, "mkfs.xfs", "xfsprogs", append([]string{"-N"}, args...)...)
+	if err != nil {
+		return err
+	}
+	if _, _, err := runTool(ctx, "mkfs.xfs", "xfsprogs", slices.Concat([]string{"-q"}, withoutNewFeatures(defaults), args)...); err != nil {
 		return err
 	}
 	return syncDevice(d)
+}
+
+// newFeatures are the features of XFS that Linux 5.10, or a later kernel of some distribution, does not mount, each with its
+// option of mkfs.xfs. A drive has to work in any machine, whichever has formatted it.
+var newFeatures = map[string]string{"rmapbt": "-m", "metadir": "-m", "nrext64": "-i", "exchange": "-i", "parent": "-n"}
+
+// withoutNewFeatures returns the options that turn off the newFeatures in the output of "mkfs.xfs -N". It names no others, because
+// mkfs.xfs refuses a feature that it does not know.
+func withoutNewFeatures(defaults string) (options []string) {
+	for word := range strings.FieldsSeq(strings.ReplaceAll(defaults, ",", " ")) {
+		if feature, on := strings.CutSuffix(word, "=1"); on && newFeatures[feature] != "" {
+			options = append(options, newFeatures[feature], feature+"=0")
+		}
+	}
+	return options
 }
 
 func syncDevice(d blockdev.Device) error {
@@ -366,7 +389,7 @@ func (h Host) unmark(uuid string) error {
 func (p *Plan) mount(d *Planned, device string) error {
 	if err := mountXFS(device, d.Dir); err != nil {
 		_ = os.Remove(d.Dir) // only if it is empty
-		return fmt.Errorf("cannot mount %s: %w. See dmesg for the reason. If its data is no longer needed, %s", d.Path, err, d.HowToErase())
+		return fmt.Errorf("cannot mount %s: %w. %s. If its data is no longer needed, %s", d.Path, err, mountAdvice(err), d.HowToErase())
 	}
 	if err := p.checkContent(d, d.Dir); err != nil {
 		return errors.Join(err, unix.Unmount(d.Dir, 0), os.Remove(d.Dir))

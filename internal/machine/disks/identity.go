@@ -1,58 +1,78 @@
 package disks
 
 import (
-	"encoding/binary"
+	"context"
+	"fmt"
+	"strings"
 
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// raidMagic begins the superblock of a member of a Linux software RAID.
-const raidMagic = 0xa92b4efc
+// raidBytes covers the places at the end of a device where udev looks for the metadata of a RAID, in any format.
+const raidBytes = 2 << 20
 
-// identify returns the UUID of a disk that ashlar has completely formatted, or zero for any other device. It reads only the
-// superblock or the LUKS header, because hosts choose the content of the file system, and can make it look like anything.
-func identify(d blockdev.Device) (deviceContent, error) {
+// identify is readIdentity, but also returns an error for a disk that is one member of a RAID.
+func identify(ctx context.Context, d blockdev.Device) (deviceContent, error) {
+	c, dataSize, err := readIdentity(d)
+	if c.uuid == "" {
+		return c, err
+	}
+	return c, checkNoRAIDMember(ctx, d, dataSize)
+}
+
+// readIdentity returns the UUID of a disk that ashlar has completely formatted, or zero for any other device. It reads only the
+// superblock or the LUKS header, because hosts choose the content of the first dataSize bytes, and can make it look like anything.
+func readIdentity(d blockdev.Device) (c deviceContent, dataSize int64, err error) {
 	start, err := readStart(d, headerBytes)
 	if err != nil {
-		return deviceContent{}, err
+		return c, 0, err
 	}
 	sb, isXFS := parseSuperblock(start)
 	header := parseLUKSHeader(start)
-	var c deviceContent
 	switch {
 	case isXFS && sb.label == diskLabel && !sb.inProgress:
 		c.uuid = sb.uuid
 	case !isXFS && header.finished > 0:
 		c = header.content()
-	default:
-		return deviceContent{}, nil
 	}
-	if isRAIDMember(d, sb.size) {
-		return c, unusable("assemble the RAID and specify its device, or "+useAnother, "is a member of a RAID that is not assembled")
-	}
-	return c, nil
+	return c, sb.size, nil
 }
 
-// isRAIDMember reports whether a device has a RAID superblock outside the first dataSize bytes, which hosts can write. The members
+// checkNoRAIDMember refuses a device that has a RAID signature behind its first dataSize bytes, which hosts can write. The members
 // of such a mirror begin with the same bytes as the mirror itself.
-func isRAIDMember(d blockdev.Device, dataSize int64) bool {
+func checkNoRAIDMember(ctx context.Context, d blockdev.Device, dataSize int64) error {
+	// wipefs parses what hosts have written too, so it runs only if there is something to find.
+	if blank, err := endIsBlank(d, dataSize); blank || err != nil {
+		return err
+	}
+	out, err := wipefs(ctx, d, "OFFSET,USAGE,TYPE")
+	if err != nil {
+		return err
+	}
+	for line := range strings.Lines(out) {
+		var offset int64
+		var usage, kind string
+		if _, err := fmt.Sscan(line, &offset, &usage, &kind); err == nil && usage == "raid" && offset >= dataSize {
+			return unusable("assemble the RAID and specify its device, or "+useAnother, "is a member of a RAID that is not assembled (%s)", kind)
+		}
+	}
+	return nil
+}
+
+// endIsBlank reports whether a device has no data in those of its last raidBytes that are behind dataSize.
+func endIsBlank(d blockdev.Device, dataSize int64) (bool, error) {
+	length := min(d.Size-dataSize, raidBytes)
+	if length < vfs.DirectAlign { // any RAID keeps more for itself
+		return true, nil
+	}
 	f, err := openDevice(d, 0)
 	if err != nil {
-		return false
+		return false, err
 	}
 	defer func() { _ = f.Close() }() // only read
-	block := vfs.Aligned(vfs.DirectAlign)
-	version090 := d.Size&^(64<<10-1) - 64<<10
-	version10 := (d.Size - 8<<10) &^ (4<<10 - 1)
-	for _, offset := range []int64{version090, version10} {
-		if offset < dataSize {
-			continue
-		}
-		_, err := f.ReadAt(block, offset)
-		if err == nil && binary.LittleEndian.Uint32(block) == raidMagic {
-			return true
-		}
-	}
-	return false
+	start := (d.Size - length) &^ (vfs.DirectAlign - 1)
+	end := vfs.Aligned(raidBytes + vfs.DirectAlign)[:d.Size-start]
+	_, err = f.ReadAt(end, start)
+	return err == nil && isUniform(end), err
 }

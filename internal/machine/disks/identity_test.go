@@ -2,6 +2,7 @@ package disks
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
@@ -16,30 +17,81 @@ func (l *diskLab) released(name string) (device, uuid string) {
 	return device, uuid
 }
 
-const writeRAIDSuperblock = `printf '\374\116\053\251\0\0\0\0\132\0\0\0' | dd of=%s bs=64k seek=65535 conv=fsync`
+// raidSignatures are the commands that write one to the end of a device of 4 GiB, by its type.
+var raidSignatures = map[string]string{
+	"linux_raid_member":             `printf '\374\116\053\251\0\0\0\0\132\0\0\0' | dd of=%s bs=64k seek=65535 conv=fsync`,
+	"isw_raid_member":               `printf 'Intel Raid ISM Cfg Sig. 1.1.00' | dd of=%s bs=512 seek=$((8388608 - 2)) conv=fsync`,
+	"promise_fasttrack_raid_member": `printf 'Promise Technology, Inc.' | dd of=%s bs=512 seek=$((8388608 - 3087)) conv=fsync`,
+}
 
-// A signature inside the file system is data of a host. One behind it belongs to a RAID.
+// udevRuleApplies runs the program of the packages' udev rule.
+func (l *diskLab) udevRuleApplies(device string) bool {
+	return l.Sh("if sh ../../../packaging/ashlar-false-raid %s; then printf yes; fi", device) == "yes"
+}
+
+// A signature inside the file system is data of a host.
 func TestContentDoesNotHideDisk(t *testing.T) {
 	l := newDiskLab(t)
 	if l == nil {
 		return
 	}
-	device, uuid := l.released("a")
-	l.Sh(writeRAIDSuperblock, device)
-	l.Says(l.Sh("wipefs %s", device), "linux_raid_member")
-	undo := l.tool("wipefs", "exit 1")
-	if d := l.scan(device); d.UUID != uuid || d.Unusable != "" {
-		t.Errorf("%+v", d)
+	for kind, write := range raidSignatures {
+		device, uuid := l.Loop(kind), newUUID()
+		l.Sh("mkfs.xfs -q -L ashlar -m uuid=%s %s", uuid, device) // it fills the device, as after xfs_growfs
+		l.Sh(write, device)
+		l.Says(l.Sh("wipefs %s", device), kind)
+		undo := l.tool("wipefs", "exit 1")
+		if d := l.scan(device); d.UUID != uuid || d.Unusable != "" {
+			t.Errorf("%s: %+v", kind, d)
+		}
+		if d := l.add(nil, device).Disks[0]; d.Format {
+			t.Errorf("%s: %+v", kind, d)
+		}
+		undo()
+		if !l.udevRuleApplies(device) {
+			t.Errorf("udev takes the disk for a %s", kind)
+		}
 	}
-	if d := l.add(nil, device).Disks[0]; d.Format {
-		t.Errorf("%+v", d)
-	}
-	undo()
 
-	member := l.Loop("b")
-	l.Sh("mkfs.xfs -q -L ashlar -d size=4095m %s", member)
-	l.Sh(writeRAIDSuperblock, member)
-	l.refuses(member, "is a member of a RAID")
+	device := l.Loop("rest")
+	l.Sh("mkfs.xfs -q -L ashlar -d size=%d %s; echo data | dd of=%[2]s bs=4k seek=1048575 conv=fsync", int64(4<<30-32<<10), device)
+	l.Sh(raidSignatures["linux_raid_member"], device)
+	if d := l.scan(device); d.UUID == "" || d.Unusable != "" || !l.udevRuleApplies(device) {
+		t.Errorf("with other data behind the file system: %+v", d)
+	}
+	l.Sh("xfs_admin -L other %s", device)
+	if l.udevRuleApplies(device) {
+		t.Error("the udev rule applies to another program's file system")
+	}
+}
+
+// The file system of a new disk has none of the places of RAID signatures. So a signature there belongs to a RAID.
+func TestRAIDMemberIsRefused(t *testing.T) {
+	l := newDiskLab(t)
+	if l == nil {
+		return
+	}
+	for kind, write := range raidSignatures {
+		member, _ := l.released(kind)
+		l.Sh(write, member)
+		l.refuses(member, "is a member of a RAID that is not assembled ("+kind+")")
+		if l.udevRuleApplies(member) {
+			t.Errorf("the udev rule hides a %s", kind)
+		}
+	}
+}
+
+func TestNewFeaturesAreTurnedOff(t *testing.T) {
+	const before = `meta-data=/dev/sdb isize=512 agcount=4, agsize=262016 blks
+         =         crc=1        finobt=1, sparse=1, rmapbt=0
+         =         reflink=1    bigtime=1 inobtcount=1 nrext64=0
+naming   =version 2 bsize=4096   ascii-ci=0, ftype=1`
+	later := strings.NewReplacer("rmapbt=0", "rmapbt=1", "nrext64=0", "nrext64=1\n = exchange=1   metadir=0", "ftype=1", "ftype=1, parent=1").Replace(before)
+	for defaults, want := range map[string]string{before: "", later: "-m rmapbt=0 -i nrext64=0 -i exchange=0 -n parent=0"} {
+		if got := strings.Join(withoutNewFeatures(defaults), " "); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }
 
 func TestRefusedDiskKeepsUUID(t *testing.T) {

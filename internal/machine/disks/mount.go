@@ -30,9 +30,17 @@ func (h Host) Mount(ctx context.Context, e Entry, d Device) error {
 		}
 	}
 	if err := mountXFS(device, e.Dir); err != nil {
-		return fmt.Errorf("cannot mount %s: %w. See dmesg for the reason", d.Path, err)
+		return fmt.Errorf("cannot mount %s: %w. %s", d.Path, err, mountAdvice(err))
 	}
 	return nil
+}
+
+// mountAdvice returns a sentence, without its full stop, for an error of mountXFS.
+func mountAdvice(err error) string {
+	if errors.Is(err, unix.EINVAL) {
+		return "See dmesg for the reason. If it names unknown features, the disk is intact and needs a newer kernel"
+	}
+	return "See dmesg for the reason"
 }
 
 // mountXFS mounts a file system for a chunkserver. The mount point belongs to root, so the service cannot write to it while the

@@ -118,13 +118,19 @@ func (h Host) checkWhole(ctx context.Context, partition blockdev.Device) error {
 
 // signatures returns the types of the signatures on a device.
 func signatures(ctx context.Context, d blockdev.Device) ([]string, error) {
+	out, err := wipefs(ctx, d, "TYPE")
+	return strings.Fields(out), err
+}
+
+// wipefs returns a line with the given columns for each signature on a device. It changes nothing.
+func wipefs(ctx context.Context, d blockdev.Device, columns string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	out, complaints, err := runTool(ctx, "wipefs", "util-linux", "--no-act", "--noheadings", "--output", "TYPE", d.Path)
+	out, complaints, err := runTool(ctx, "wipefs", "util-linux", "--no-act", "--noheadings", "--output", columns, d.Path)
 	if err == nil && complaints != "" {
 		err = errors.New(complaints)
 	}
-	return strings.Fields(out), err
+	return out, err
 }
 
 // probeError turns the failure of a probe into a refusal.
@@ -261,7 +267,7 @@ func checkExclusive(d blockdev.Device) error {
 
 // readContent identifies a disk that ashlar has formatted, and searches any other device for signatures.
 func (h Host) readContent(ctx context.Context, d blockdev.Device) (deviceContent, error) {
-	c, err := identify(d)
+	c, err := identify(ctx, d)
 	if err != nil || c.uuid != "" {
 		return c, err
 	}

@@ -123,7 +123,7 @@ func (d Device) with(c deviceContent, err error) Device {
 func (h Host) Scan(ctx context.Context, d Device) Device {
 	c, err := h.scan(ctx, d)
 	if err != nil && c.uuid == "" {
-		c, _ = identify(d.node) // err is the better reason
+		c, _, _ = readIdentity(d.node) // err is the better reason
 	}
 	return d.with(c, probeError(err))
 }

@@ -109,7 +109,7 @@ step_format() {
 
   killed_after '*luksFormat*' "${setup[@]}"
   killed_after '*open*--allow-discards*' "${setup[@]}"
-  killed_after 'mkfs.xfs*' "${setup[@]}"
+  killed_after 'mkfs.xfs*-q*' "${setup[@]}"
   killed_after '*config*' "${setup[@]}"
   local name
   name=$(mapping $one)
