@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ashlar-storage/ashlar/internal/control/chunkstatus"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/cut"
@@ -35,7 +36,7 @@ func outcome(q *chunkwire.Request, resp *chunkwire.Result, err error) error {
 	if err != nil || resp.Status == chunkwire.OK {
 		return err
 	}
-	return fmt.Errorf("copyset %d responded with status %d %s", q.Copyset, resp.Status, resp.Message)
+	return chunkstatus.Error(q.Copyset, resp)
 }
 
 var errNoCopysets = errors.New("this metaserver has no connection to the copysets")

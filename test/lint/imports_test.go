@@ -257,6 +257,7 @@ var apiImporters = []string{
 	"internal/hosts/csi/...",
 	"internal/control/apistate",
 
+	"internal/control/chunkstatus", // its test
 	"internal/control/diskid",
 	"internal/control/etcdcontacts",
 	"internal/control/etcdwire",

@@ -14,6 +14,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
+	"github.com/ashlar-storage/ashlar/internal/control/chunkstatus"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -170,7 +171,7 @@ func writeError(c layout.CopysetID, result *chunkwire.Result) error {
 	case chunkwire.NoSpace:
 		return fmt.Errorf("cannot write to copyset %d: %w", c, ErrNoSpace)
 	}
-	return fmt.Errorf("copyset %d rejected a write with status %d %s", c, result.Status, result.Message)
+	return fmt.Errorf("cannot write: %w", chunkstatus.Error(c, result))
 }
 
 // errNoQuorum ends a write that has been retried for too long.
