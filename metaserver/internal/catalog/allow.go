@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/control/initiatorname"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
@@ -108,6 +109,9 @@ func (ts *Targets) allow(x *metastore.Tx, t *TargetRecord, g *Grant) error {
 	rec := ts.secrets.seal(t.IQN, g)
 	rec.Allowed = ts.cat.Describer.stamp()
 	i, found := t.search(g.Name)
+	if err := initiatorname.CheckVisible(g.Name); err != nil && !found && !g.Recovered {
+		return apierr.New(apierr.Invalid, "%v", err)
+	}
 	rec.NoCHAP = g.ChapUser == "" && (!found || g.Replace || t.Grants[i].NoCHAP)
 	list := slices.Clone(t.Grants)
 	more := rec.bytes()

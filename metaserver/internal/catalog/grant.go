@@ -53,6 +53,8 @@ type Grant struct {
 	HostName string
 	// Generated means that the metaserver chose ChapSecret for the host, in all its targets, and may therefore return it.
 	Generated bool
+	// Recovered means that a lost cluster had the entry, so that its name is accepted as it was stored.
+	Recovered bool
 }
 
 // check validates g and folds its name to lower case. checkMutual follows when the kept credentials are known.

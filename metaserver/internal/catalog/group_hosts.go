@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/control/initiatorname"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -82,6 +83,9 @@ func (ts *Targets) allowHosts(x *metastore.Tx, t *TargetRecord, q *HostsRequest)
 	common := ts.commonCredentials(t)
 	for _, h := range hosts {
 		old := t.entry(h.Initiator)
+		if err := initiatorname.Check(h.Initiator); err != nil && old == nil && known.names[h.Initiator] == "" {
+			return apierr.New(apierr.Invalid, "%v", err)
+		}
 		g := q.Credentials
 		g.Name = h.Initiator
 		g.HostName = h.Name

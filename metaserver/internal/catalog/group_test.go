@@ -3,6 +3,7 @@ package catalog
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
@@ -41,6 +42,13 @@ func TestFreeLUN(t *testing.T) {
 		if lun, ok := target.freeLUN(volume); ok {
 			t.Errorf("volume %d got LUN %d of a full target", volume, lun)
 		}
+	}
+	if err := target.errNoFreeLUN("v"); !strings.Contains(err.Error(), " v --lun 255)") {
+		t.Error(err)
+	}
+	target.addLUN(LUN{LUN: lunMax, Volume: 1000})
+	if err := target.errNoFreeLUN("v"); strings.Contains(err.Error(), "255") {
+		t.Error(err)
 	}
 }
 
@@ -104,5 +112,31 @@ func TestReuseInAFullGroup(t *testing.T) {
 			t.Errorf("the refused request has mapped %v", mapped)
 		}
 		r.must(errorOf(r.Targets.MapVolumes(t.Context(), "esx", both, MapOptions{Reuse: true})))
+	})
+}
+
+// TestMistypedInitiator: no request stores a name with an invisible character, but a stored one stays usable.
+func TestMistypedInitiator(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		const invisible, dashed = "iqn.2026-01.x:a\u200bb", "iqn.2026-01.x:a–b"
+		allowHost := func(h Host) (*TargetRecord, error) {
+			return r.Targets.AllowHosts(t.Context(), &HostsRequest{Target: "esx", Hosts: []Host{h}, Credentials: Grant{Replace: true}})
+		}
+		r.must(errorOf(r.Targets.Create(t.Context(), "esx", "")))
+		r.refused("invisible character (U+200B)")(allowHost(Host{Initiator: invisible}))
+		r.refused("in place of a hyphen")(allowHost(Host{Initiator: dashed}))
+		r.refused("invisible character (U+200B)")(r.Targets.Allow(t.Context(), "esx", Grant{Name: invisible, Replace: true}, Consent{}))
+		r.refused("invisible character (U+200B)")(r.Targets.Bind(t.Context(), &BindRequest{Volume: "a", Grant: Grant{Name: invisible, Replace: true}}))
+
+		r.must(errorOf(r.Targets.Allow(t.Context(), "esx", Grant{Name: dashed, Replace: true}, Consent{})))
+		r.must(errorOf(r.Targets.Allow(t.Context(), "esx", Grant{Name: invisible, Replace: true, Recovered: true}, Consent{})))
+		r.term()
+		for i, name := range []string{invisible, dashed} {
+			r.must(errorOf(allowHost(Host{name, fmt.Sprint("odd", i)})))
+			_, _, err := r.Targets.Deny(t.Context(), "esx", name)
+			r.must(err)
+		}
 	})
 }

@@ -200,7 +200,7 @@ func (i *initiator) grant() catalog.Grant {
 	return catalog.Grant{
 		Name: i.Name, ChapUser: i.ChapUser, ChapSecret: string(i.ChapSecret), ChapOldSecret: string(i.ChapOldSecret),
 		MutualUser: i.MutualUser, MutualSecret: string(i.MutualSecret), LongSecrets: true, Binding: i.Binding,
-		HostName: i.HostName, Generated: i.Generated, Replace: i.ChapUser == "",
+		HostName: i.HostName, Generated: i.Generated, Replace: i.ChapUser == "", Recovered: true,
 	}
 }
 
