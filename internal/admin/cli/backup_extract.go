@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/imagefile"
@@ -111,8 +109,8 @@ func (x *extractor) run(ctx context.Context, file string) (err error) {
 	case file == "-":
 		err = x.toStream(ctx)
 		x.inv.Out = x.inv.Err
-	case info != nil && info.Mode().Type() == fs.ModeDevice:
-		err = x.toDevice(ctx)
+	case isBlockDevice(file):
+		err = x.inv.overwriteDevice(ctx, file, b.Size, b.LogicalBlock, x.force, x.copy)
 	case info != nil && !info.IsDir() && !info.Mode().IsRegular():
 		return fmt.Errorf("%s is neither a file nor a block device: extract to - and redirect the output there", file)
 	default:
@@ -175,67 +173,4 @@ func (x *extractor) toFile(ctx context.Context) error {
 		x.inv.Err.Note("%s contains the first %s: to resume, extract %s@%s to the same file again", f.name, format.Size(uint64(f.mark.Done)), b.Volume, b.ID)
 	}
 	return err
-}
-
-func (x *extractor) toDevice(ctx context.Context) error {
-	name := x.out.File
-	if !x.force {
-		return fmt.Errorf("%s is a block device, and its content would be destroyed: to overwrite it, add --force", name)
-	}
-	f, err := os.OpenFile(name, os.O_WRONLY|unix.O_EXCL, 0)
-	if errors.Is(err, unix.EBUSY) {
-		return fmt.Errorf("%s is in use: unmount it, and stop whatever else holds it (see lsblk %s)", name, name)
-	} else if err != nil {
-		return err
-	}
-	defer f.Close() //nolint:errcheck // end has synced the data
-	size, err := f.Seek(0, io.SeekEnd)
-	if err != nil {
-		return err
-	}
-	if size < x.backup.Size {
-		return fmt.Errorf("%s is too small: it has %d bytes, and the backup needs %d", name, size, x.backup.Size)
-	}
-	if sector, err := unix.IoctlGetUint32(int(f.Fd()), unix.BLKSSZGET); err == nil && sector != x.backup.LogicalBlock {
-		x.inv.Err.Note("%s has blocks of %d bytes, and the volume had %d: a partition table on it may not be recognized.", name, sector, x.backup.LogicalBlock)
-	}
-	sink := &deviceSink{ctx: ctx, f: f, size: x.backup.Size}
-	if err = x.copy(ctx, sink); err != nil && sink.at > 0 {
-		x.inv.Err.Note("%s is partly overwritten: do not use it.", name)
-	}
-	return err
-}
-
-// deviceSink is an exportSink that overwrites the first size bytes of a device.
-type deviceSink struct {
-	ctx      context.Context // the methods of exportSink have none, and zeroing can take hours
-	f        *os.File
-	at, size int64
-}
-
-func (d *deviceSink) put(offset int64, data []byte, _ []uint32) error {
-	for d.at < offset {
-		if err := context.Cause(d.ctx); err != nil {
-			return err
-		}
-		// A device that cannot guarantee zeroes refuses this.
-		n := min(offset-d.at, 1<<30)
-		if n < int64(len(zeroes)) || unix.Fallocate(int(d.f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, d.at, n) != nil {
-			n = min(n, int64(len(zeroes)))
-			if _, err := d.f.WriteAt(zeroes[:n], d.at); err != nil {
-				return err
-			}
-		}
-		d.at += n
-	}
-	n, err := d.f.WriteAt(data, offset)
-	d.at += int64(n)
-	return err
-}
-
-func (d *deviceSink) end() error {
-	if err := d.put(d.size, nil, nil); err != nil {
-		return err
-	}
-	return d.f.Sync()
 }

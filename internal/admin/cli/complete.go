@@ -38,7 +38,7 @@ var argCompleters = map[string]completer{
 	"NAME": volumeNames, "TARGET": targetNames, "GATEWAY": gatewayNames, "ID": chunkserverIDs, "COPYSET": copysetIDs,
 	"NAME|ID": deletedVolumeNames, "MACHINE": machineNames, "USER": userNames, "CONTEXT": contextNames,
 	"VOLUME": volumeNames, "[VOLUME]": volumeNames, "VOLUME[,VOLUME...]": volumeNames, "[VOLUME[,VOLUME...]]": volumeNames,
-	"VOLUME@NAME": snapshotNames, "VOLUME[,VOLUME...]@NAME": snapshotNames,
+	"VOLUME@NAME": snapshotNames, "VOLUME[@NAME]": volumeOrSnapshotNames, "VOLUME[,VOLUME...]@NAME": snapshotNames,
 	"CHANNEL": channelNames, "[CHANNEL]": channelNames,
 	"REPOSITORY": repositoryNames, "[REPOSITORY]": repositoryNames, "BACKUP": backupNames, "JOB": jobIDs, "[ORPHAN[,ORPHAN...]]": orphanNames,
 	"MACHINE...": machineNames, "METASERVER": downMetaserverNames, "POOL": poolNames, "SETTING": fixedValues("access", "encrypt-data", "metric-names"),
@@ -90,6 +90,15 @@ func volumeNames(ctx context.Context, a completionClient, _ []string) ([]string,
 func snapshotNames(ctx context.Context, a completionClient, _ []string) ([]string, error) {
 	r, err := a.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{})
 	return collect(r.GetSnapshots(), func(s *metav1.Snapshot) string { return s.GetVolume() + "@" + s.GetName() }), err
+}
+
+func volumeOrSnapshotNames(ctx context.Context, a completionClient, args []string) ([]string, error) {
+	volumes, err := volumeNames(ctx, a, args)
+	if err != nil {
+		return nil, err
+	}
+	snapshots, err := snapshotNames(ctx, a, args)
+	return append(volumes, snapshots...), err
 }
 
 // snapshotsOf returns the names of a volume's snapshots. It filters the list of all snapshots, because listing those of

@@ -127,11 +127,21 @@ var expectedValues = map[string]string{
 // unknownCommand returns the error message for an unknown subcommand of c, with cobra's suggestions.
 func unknownCommand(c *cobra.Command, word string) string {
 	text := fmt.Sprintf("unknown command %q for %q", word, c.CommandPath())
+	if line, ok := taskCommands[word]; ok && !c.HasParent() {
+		return fmt.Sprintf("%s: did you mean %s %s?", text, c.CommandPath(), line)
+	}
 	c.SuggestionsMinimumDistance = 2 // cobra sets this default only for its own message
 	if near := slices.Compact(c.SuggestionsFor(word)); len(near) > 0 {
 		return fmt.Sprintf("%s: did you mean %s %s?", text, c.CommandPath(), strings.Join(near, " or "))
 	}
 	return fmt.Sprintf("%s: see %s --help", text, c.CommandPath())
+}
+
+// taskCommands maps the tasks that have no command of their own at the top to the command that does them.
+var taskCommands = map[string]string{
+	"import":  "volume create NAME --from SOURCE",
+	"export":  "volume export VOLUME FILE",
+	"migrate": "volume create NAME --from iscsi://HOST/TARGET/LUN for another SAN, or volume move for another pool",
 }
 
 // synonyms maps each command to the words that other tools use for it. Typing one of them suggests the command.

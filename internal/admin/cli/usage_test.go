@@ -52,6 +52,7 @@ func runUsageTree(t *testing.T, line string) error {
 func TestWrongLines(t *testing.T) {
 	for line, want := range map[string]string{
 		"volumes list":                      `unknown command "volumes" for "prog": did you mean prog volume?`,
+		"import disk.raw":                   `unknown command "import" for "prog": did you mean prog volume create NAME --from SOURCE?`,
 		"volume lst":                        `unknown command "lst" for "prog volume": did you mean prog volume list?`,
 		"volume add v --size 1":             `unknown command "add" for "prog volume": did you mean prog volume create?`,
 		"volume rename a b":                 `unknown command "rename" for "prog volume": see prog volume --help`,

@@ -2,14 +2,18 @@ package cli
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/imagefile"
@@ -29,12 +33,15 @@ const (
 	exportReadsAhead = 8
 )
 
-const exportHelp = `Export a snapshot to a sparse raw image file, or to stdout if FILE is -.
+const exportHelp = `Export a volume or a snapshot to a raw image.
 
-Every block is verified against the checksum stored when a host wrote it. The
-image is written to FILE.part and renamed when it is complete. To resume an
-interrupted export, run the same command again. Exports are throttled in favor
-of host I/O. The data passes through a worker, or through the metaserver if no
+FILE is a new sparse file, a block device, or - for stdout. Without @NAME, the
+command takes a snapshot of the volume, and deletes it when it ends.
+
+Every block is verified against the checksum stored when a host wrote it. A file
+is written to FILE.part and renamed when it is complete. To resume the export of
+a named snapshot, run the same command again. Exports are throttled in favor of
+host I/O. The data passes through a worker, or through the metaserver if no
 worker can be reached.
 
 The export fails if part of the snapshot was lost in a salvage. To rescue the
@@ -63,13 +70,24 @@ type exportSink interface {
 
 func volumeExport() *cobra.Command {
 	var force, zeroLost bool
-	c := newCommand("export VOLUME@NAME FILE", "Export a snapshot to a raw image file or stdout", cobra.ExactArgs(2),
+	c := newCommand("export VOLUME[@NAME] FILE", "Export a volume or a snapshot to a raw image", cobra.ExactArgs(2),
 		func(ctx context.Context, inv *invocation, args []string) error {
-			volume, name, err := parseSnapshotName(args[0])
-			if err != nil {
+			file := args[1]
+			toDevice := file != "-" && isBlockDevice(file)
+			if err := imagefile.CheckRawName(file); err != nil && !toDevice {
 				return err
 			}
-			if err := imagefile.CheckRawName(args[1]); err != nil {
+			source, temporary := args[0], !strings.Contains(args[0], "@")
+			if temporary {
+				taken, remove, err := inv.takeExportSnapshot(ctx, source)
+				if err != nil {
+					return err
+				}
+				defer remove()
+				source = taken
+			}
+			volume, name, err := parseSnapshotName(source)
+			if err != nil {
 				return err
 			}
 			m, err := findSnapshot(ctx, inv, volume, name)
@@ -81,34 +99,63 @@ func volumeExport() *cobra.Command {
 				return err
 			}
 			defer release()
-			x := &exporter{inv: inv, m: m, zeroLost: zeroLost, out: exportOut{Snapshot: volume + "@" + m.GetName(), File: args[1], SizeBytes: m.GetSize()}}
+			x := &exporter{inv: inv, m: m, zeroLost: zeroLost, temporary: temporary}
+			x.out = exportOut{Snapshot: volume + "@" + m.GetName(), File: file, SizeBytes: m.GetSize()}
 			if err := x.checkLost(ctx); err != nil {
 				return err
 			}
-			if args[1] == "-" {
+			switch {
+			case file == "-":
 				err = x.toStream(ctx)
 				inv.Out = inv.Err
-			} else {
+			case toDevice:
+				err = inv.overwriteDevice(ctx, file, int64(m.GetSize()), x.logicalBlock(ctx), force, x.copy)
+			default:
 				err = x.toFile(ctx, force)
 			}
 			if err != nil {
 				return err
 			}
 			x.noteImport(ctx)
-			if x.out.Lost != nil {
+			if x.out.Lost != nil && temporary {
+				inv.Err.Note("The image has zeroes in place of the lost ranges.")
+			} else if x.out.Lost != nil {
 				inv.Err.Note("The image has zeroes in place of the lost ranges. To list all of them: ashlar volume diff %s --to %s", volume, m.GetName())
 			}
 			return inv.Print(x.out, func(w io.Writer) {
-				writeRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", args[0], format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
+				writeRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", source, format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
 				x.out.Lost.write(w)
 			})
 		})
 	c.Long = exportHelp + "\n\n" + latestSnapshotHelp
-	c.Example = "  ashlar volume export vm-1@monday vm-1.raw\n  ashlar volume export vm-1@monday - | zstd > vm-1.raw.zst"
-	c.Flags().BoolVar(&force, "force", false, "overwrite FILE, and start over if FILE.part cannot be resumed")
+	c.Example = "  ashlar volume export vm-1 vm-1.raw\n  ashlar volume export vm-1@monday /dev/sdx --force\n" +
+		"  ashlar volume export vm-1@monday - | zstd > vm-1.raw.zst"
+	c.Flags().BoolVar(&force, "force", false, "overwrite the file or block device, and start over if FILE.part cannot be resumed")
 	c.Flags().BoolVar(&zeroLost, "zero-lost", false, "write zeroes in place of blocks that were lost in a salvage, and list them")
 	markLongRunning(c)
 	return c
+}
+
+// takeExportSnapshot takes a snapshot for one export. It returns VOLUME@NAME, and the function that deletes the snapshot.
+func (inv *invocation) takeExportSnapshot(ctx context.Context, volume string) (snapshot string, remove func(), err error) {
+	volumes, name := []string{volume}, "export-"+strings.ToLower(rand.Text()[:8])
+	snapshot = volume + "@" + name
+	remove = func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inv.Timeout)
+		defer cancel()
+		_, err := inv.Admin.DeleteSnapshot(ctx, &metav1.DeleteSnapshotRequest{Volumes: volumes, Name: name})
+		if err != nil && status.Code(err) != codes.NotFound {
+			inv.Err.Note("The snapshot of this export may be left (%s). To delete it: ashlar volume snapshot delete %s", status.Convert(err).Message(), snapshot)
+		}
+	}
+	if _, err := inv.Admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: volumes, Name: name}); err != nil {
+		if ctx.Err() != nil || status.Code(err) == codes.DeadlineExceeded { // it may have been taken
+			remove()
+		}
+		return "", nil, err
+	}
+	inv.Err.Note("Exporting the snapshot %s, which is deleted afterwards.", snapshot)
+	return snapshot, remove, nil
 }
 
 // exporter copies one snapshot.
@@ -118,6 +165,8 @@ type exporter struct {
 	out exportOut
 	// zeroLost exports lost blocks as zeroes.
 	zeroLost bool
+	// temporary means that the snapshot ends with the command, so that no later run can resume.
+	temporary bool
 	// source makes the reads, and buffers holds the memory of those that have been written.
 	source  *transfer.Client
 	buffers chan []byte
@@ -142,7 +191,7 @@ func (x *exporter) toFile(ctx context.Context, force bool) error {
 	}
 	switch err = x.copy(ctx, f); {
 	case err == nil:
-	case f.mark.Done == 0, errors.Is(err, errRangeOrder): // the partial file may have gaps, so it must not be resumed
+	case f.mark.Done == 0, x.temporary, errors.Is(err, errRangeOrder): // after the last, the partial file may have gaps
 		f.discard()
 	case f.save() == nil:
 		x.inv.Err.Note("%s contains the first %s: run the same command again to resume", f.name, format.Size(uint64(f.mark.Done)))
@@ -338,11 +387,20 @@ func (x *exporter) noteImport(ctx context.Context) {
 	} else {
 		from = action.QuoteUnless(from, "_./@:+-")
 	}
-	ctx, cancel := context.WithTimeout(ctx, progressEvery) // the export is complete, and does not wait long for a hint
-	defer cancel()
 	block := "BLOCK-SIZE-OF-THE-VOLUME"
-	if v, err := x.inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: x.m.GetVolume()}); err == nil && v.GetId() == x.m.GetVolumeId() {
-		block = fmt.Sprint(v.GetLogicalBlock())
+	if size := x.logicalBlock(ctx); size != 0 {
+		block = fmt.Sprint(size)
 	}
 	x.inv.Err.Note("To import it: ashlar volume create %.50s-copy --from %s --format raw --block-size %s", x.m.GetVolume(), from, block)
+}
+
+// logicalBlock returns the block size of the snapshot's volume, or 0 if that is not known soon. It serves only for hints.
+func (x *exporter) logicalBlock(ctx context.Context) uint32 {
+	ctx, cancel := context.WithTimeout(ctx, progressEvery)
+	defer cancel()
+	v, err := x.inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: x.m.GetVolume()})
+	if err != nil || v.GetId() != x.m.GetVolumeId() {
+		return 0
+	}
+	return v.GetLogicalBlock()
 }

@@ -80,7 +80,7 @@ func openPartFile(ctx context.Context, file string, m *metav1.Snapshot, force bo
 	case info.IsDir():
 		return nil, fmt.Errorf("%s is a directory: specify a file name, such as %s", file, filepath.Join(file, m.GetVolume()+".raw"))
 	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("%s is not a regular file: export to - and redirect the output there", file)
+		return nil, fmt.Errorf("%s is neither a file nor a block device: export to - and redirect the output there", file)
 	case !force:
 		return nil, fmt.Errorf("%s already exists: choose another name, or overwrite it with --force", file)
 	}
