@@ -6,7 +6,6 @@ import (
 	"mime"
 	"net/http"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -91,12 +90,6 @@ func writeErrorWith(w http.ResponseWriter, httpStatus int, err error) {
 	w.Header().Set("Content-Type", asJSON)
 	w.WriteHeader(httpStatus)
 	_ = json.NewEncoder(w).Encode(NewErrorBody(st.Code(), st.Message(), err)) // fails only if the caller is gone
-}
-
-// IsCall reports whether a request is for one of the Services.
-func IsCall(r *http.Request) bool {
-	service, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
-	return slices.Contains(Services, service)
 }
 
 type server struct {

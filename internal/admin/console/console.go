@@ -31,9 +31,6 @@ import (
 //go:embed pages static
 var files embed.FS
 
-// requestsMax limits concurrent requests, so that browsers cannot overload a metaserver.
-const requestsMax = 32
-
 // watchEvery is the time between two looks at the cluster's certificate authority.
 const watchEvery = 5 * time.Second
 
@@ -73,7 +70,6 @@ type Console struct {
 	keys    *keyPair
 	pages   map[string]*template.Template
 	history statsHistory
-	slots   chan struct{}
 	// own uses the console's credentials, and open uses none. signed carries visitors' tokens; it is nil until the
 	// cluster's certificate authority is known.
 	own, open *metaclient.Client
@@ -94,7 +90,7 @@ func Listen(o Options) (*Console, error) {
 	host, _, _ := net.SplitHostPort(o.Listen)
 	implied := !o.Anonymous && network.IsLoopback(host) && o.CertFile == ""
 	o.Anonymous = o.Anonymous || implied
-	c := &Console{o: o, ownUserOnly: implied, pages: parsePages(), slots: make(chan struct{}, requestsMax)}
+	c := &Console{o: o, ownUserOnly: implied, pages: parsePages()}
 	c.statsError.Store("")
 	var err error
 	if !network.IsLoopback(host) || o.CertFile != "" || o.KeyFile != "" {
@@ -140,6 +136,7 @@ func (c *Console) Run(ctx context.Context) error {
 		Handler:           adminapi.WithTimeout(c.guard(http.NewCrossOriginProtection().Handler(c.routes()))),
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 		ConnContext:       c.markStranger,
+		ConnState:         newConnections(connectionsMax, connectionsPerAddressMax).track,
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: 2 * actionTimeout, IdleTimeout: time.Minute,
 		MaxHeaderBytes: 32 << 10,
 		ErrorLog:       zap.NewStdLog(zap.NewNop()), // every browser that distrusts the certificate would log a line
@@ -233,8 +230,8 @@ func (c *Console) connect(ctx context.Context, secret string) (context.Context, 
 	return trust.WithToken(ctx, secret), client.Conn(), nil
 }
 
-// guard sets the headers common to all responses and limits concurrent requests. Over plain HTTP it rejects a Host
-// other than loopback, to prevent DNS rebinding.
+// guard sets the headers common to all responses. Over plain HTTP it rejects a Host other than loopback, to prevent
+// DNS rebinding.
 func (c *Console) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for name, value := range map[string]string{
@@ -246,25 +243,8 @@ func (c *Console) guard(next http.Handler) http.Handler {
 			http.Error(w, "This console is only available at "+c.URL()+". To serve other machines, start it with --listen.", http.StatusMisdirectedRequest)
 			return
 		}
-		select {
-		case c.slots <- struct{}{}:
-			defer func() { <-c.slots }()
-			next.ServeHTTP(w, r)
-		case <-time.After(pageTimeout):
-			rejectBusy(w, r, status.Errorf(codes.Unavailable, "the console is busy with %d requests: try again", requestsMax))
-		case <-r.Context().Done():
-			rejectBusy(w, r, status.FromContextError(r.Context().Err()).Err())
-		}
+		next.ServeHTTP(w, r)
 	})
-}
-
-// rejectBusy rejects a request that got no slot, in the format that its caller expects.
-func rejectBusy(w http.ResponseWriter, r *http.Request, err error) {
-	if adminapi.IsCall(r) {
-		adminapi.WriteError(w, err)
-		return
-	}
-	http.Error(w, sentence(err), adminapi.HTTPStatus(err))
 }
 
 // allPages has each page by its path.

@@ -23,10 +23,12 @@
 //     SAN, except for a new key in the form that creates the repository. Generated CHAP secrets appear only in a script.
 //  10. The history holds the statistics of all volumes. A visitor with a prefix gets only the series of a volume that
 //     the metaserver has shown them.
+//  11. A request that waits, for its client or for the cluster, holds nothing that other requests need.
 //
 // The files:
 //
 //	console.go certificate.go         listener, routes and guards; the HTTPS certificate and its reloading
+//	connections.go                    the limits on connections
 //	authority.go                      the client for visitors' tokens, and the authority that it trusts
 //	visit.go template.go              one request, from the cookie to the template; template functions
 //	address.go cookie.go              addresses below a path prefix; the cookie, and links from other sites

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
-	"testing/synctest"
 )
 
 // respond sends a request to the routes of a console that admits users only and has no metaserver. headers come in pairs.
@@ -111,17 +110,4 @@ func TestFormIsReadAfterAuthentication(t *testing.T) {
 	if w := respond(t, "POST", "/sign-in", strings.NewReader("user="+strings.Repeat("a", 16<<10)), form...); !strings.Contains(w.Body.String(), "too long") {
 		t.Errorf("a long sign-in form was read: %d", w.Code)
 	}
-}
-
-func TestBusyConsoleAnswersCallsInConnectForm(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		busy := (&Console{slots: make(chan struct{})}).guard(nil)
-		for path, want := range map[string]string{"/ashlar.meta.v1.Admin/ListVolumes": `{"code":"unavailable"`, "/volumes": "The console is busy"} {
-			w := httptest.NewRecorder()
-			busy.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "http://localhost"+path, nil))
-			if w.Code != http.StatusServiceUnavailable || !strings.HasPrefix(w.Body.String(), want) {
-				t.Errorf("%s: %d %s", path, w.Code, w.Body)
-			}
-		}
-	})
 }

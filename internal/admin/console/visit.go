@@ -298,15 +298,29 @@ func missing(context.Context, *visit) (data, error) {
 	return nil, status.Error(codes.NotFound, "page not found")
 }
 
-func (v *visit) render(code int) {
+// rendering limits the pages that are built at the same time. Its holders wait for neither a client nor a change.
+var rendering = make(chan struct{}, 32)
+
+// build returns the page.
+func (v *visit) build() (string, error) {
+	rendering <- struct{}{}
+	defer func() { <-rendering }()
 	var out strings.Builder
 	if err := v.c.pages[v.Page].ExecuteTemplate(&out, "layout", v); err != nil {
+		return "", err
+	}
+	return v.relative(out.String()), nil
+}
+
+func (v *visit) render(code int) {
+	page, err := v.build()
+	if err != nil {
 		http.Error(v.w, "Cannot render the page: "+err.Error(), http.StatusInternalServerError)
 		return
 	}
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	v.w.WriteHeader(code)
-	_, _ = io.WriteString(v.w, v.relative(out.String())) // fails only if the browser is gone
+	_, _ = io.WriteString(v.w, page) // fails only if the browser is gone
 }
 
 // rows is one page of a table.
