@@ -293,7 +293,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	pub := &metarpc.Term{
 		Replicas: t.replicas, Counter: t.counter, Inventory: t.inventory, EtcdMembers: t.etcdMembers, Events: t.events, Notifier: t.notifier,
 		Topology: t.topology, Catalog: t.catalog, Credentials: t.credentials, History: t.history, Exports: t.exports, Valid: e.Valid, End: e.End,
-		Audit: &store.Audit, Attempt: store.Attempt, Applied: store.Applied, Ping: store.Ping, Level: store.Level(), RaiseLevel: store.RaiseLevel,
+		Audit: &store.Audit, Attempt: store.Attempt, Applied: store.Applied, NameApplied: store.NameApplied, Ping: store.Ping, Level: store.Level(), RaiseLevel: store.RaiseLevel,
 		EtcdProblem: store.Problem, Unreachable: t.reach.Unreachable,
 		Backup: func(ctx context.Context, w io.Writer) (metabackup.Header, *metabackup.Writer, error) {
 			return metabackup.Backup(ctx, store, t.header(), w)

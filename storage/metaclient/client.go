@@ -34,6 +34,8 @@ const (
 	ProtocolKey = "ashlar-protocol"
 	// RequestKey carries 32 hexadecimal digits that identify a call across its retries.
 	RequestKey = "ashlar-request"
+	// VolumeKey is optional, and may be repeated. It carries "ID NAME": the call is refused if the name belongs to another volume.
+	VolumeKey = "ashlar-volume"
 )
 
 // MetaserversKey is the key in the gRPC trailer of a response under which the active metaserver lists all metaservers.

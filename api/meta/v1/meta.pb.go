@@ -5004,7 +5004,12 @@ func (x *ShowAwaitedRequest) GetRequest() string {
 type ShowAwaitedReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// awaited is what the call is waiting for, or empty.
-	Awaited       string `protobuf:"bytes,1,opt,name=awaited,proto3" json:"awaited,omitempty"`
+	Awaited string `protobuf:"bytes,1,opt,name=awaited,proto3" json:"awaited,omitempty"`
+	// running is true while a call with this name is in progress.
+	Running bool `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
+	// applied is true if a call with this name is among the last 1,000 that have changed something. It is false unless the
+	// name consists of 32 hexadecimal digits.
+	Applied       bool `protobuf:"varint,3,opt,name=applied,proto3" json:"applied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5044,6 +5049,20 @@ func (x *ShowAwaitedReply) GetAwaited() string {
 		return x.Awaited
 	}
 	return ""
+}
+
+func (x *ShowAwaitedReply) GetRunning() bool {
+	if x != nil {
+		return x.Running
+	}
+	return false
+}
+
+func (x *ShowAwaitedReply) GetApplied() bool {
+	if x != nil {
+		return x.Applied
+	}
+	return false
 }
 
 type ListCopysetsRequest struct {
@@ -11106,9 +11125,11 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x14\n" +
 	"\x12RemoveGatewayReply\".\n" +
 	"\x12ShowAwaitedRequest\x12\x18\n" +
-	"\arequest\x18\x01 \x01(\tR\arequest\",\n" +
+	"\arequest\x18\x01 \x01(\tR\arequest\"`\n" +
 	"\x10ShowAwaitedReply\x12\x18\n" +
-	"\aawaited\x18\x01 \x01(\tR\aawaited\"\x15\n" +
+	"\aawaited\x18\x01 \x01(\tR\aawaited\x12\x18\n" +
+	"\arunning\x18\x02 \x01(\bR\arunning\x12\x18\n" +
+	"\aapplied\x18\x03 \x01(\bR\aapplied\"\x15\n" +
 	"\x13ListCopysetsRequest\"H\n" +
 	"\x11ListCopysetsReply\x123\n" +
 	"\bcopysets\x18\x01 \x03(\v2\x17.ashlar.meta.v1.CopysetR\bcopysets\"$\n" +

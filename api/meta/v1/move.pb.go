@@ -92,7 +92,9 @@ type MoveVolumeRequest struct {
 	// cancel stops the move, and frees the data that was copied.
 	Cancel bool `protobuf:"varint,3,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	// dry_run only checks the move, and returns its plan.
-	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// confirmed accepts a destination with fewer replicas. If it is absent, it counts as set.
+	Confirmed     *bool `protobuf:"varint,5,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -151,6 +153,13 @@ func (x *MoveVolumeRequest) GetCancel() bool {
 func (x *MoveVolumeRequest) GetDryRun() bool {
 	if x != nil {
 		return x.DryRun
+	}
+	return false
+}
+
+func (x *MoveVolumeRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
 	}
 	return false
 }
@@ -366,12 +375,15 @@ var File_api_meta_v1_move_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_move_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/move.proto\x12\x0eashlar.meta.v1\"l\n" +
+	"\x16api/meta/v1/move.proto\x12\x0eashlar.meta.v1\"\x9d\x01\n" +
 	"\x11MoveVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x16\n" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\x12\x17\n" +
-	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"\x84\x01\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12!\n" +
+	"\tconfirmed\x18\x05 \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\n" +
+	"_confirmed\"\x84\x01\n" +
 	"\x0fMoveVolumeReply\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeId\x12.\n" +
 	"\x04move\x18\x02 \x01(\v2\x1a.ashlar.meta.v1.VolumeMoveR\x04move\x12$\n" +
@@ -433,6 +445,7 @@ func file_api_meta_v1_move_proto_init() {
 	if File_api_meta_v1_move_proto != nil {
 		return
 	}
+	file_api_meta_v1_move_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

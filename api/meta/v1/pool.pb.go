@@ -377,6 +377,8 @@ type CreatePoolRequest struct {
 	Replicas uint32 `protobuf:"varint,2,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	// overcommit_max is as in Pool.
 	OvercommitMax float64 `protobuf:"fixed64,3,opt,name=overcommit_max,json=overcommitMax,proto3" json:"overcommit_max,omitempty"`
+	// confirmed accepts more replicas than the cluster has zones. If it is absent, it counts as set.
+	Confirmed     *bool `protobuf:"varint,4,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -432,6 +434,13 @@ func (x *CreatePoolRequest) GetOvercommitMax() float64 {
 	return 0
 }
 
+func (x *CreatePoolRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
+	}
+	return false
+}
+
 type SetPoolRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is the pool's name.
@@ -449,8 +458,10 @@ type SetPoolRequest struct {
 	AcceptOneCopy bool `protobuf:"varint,361,opt,name=accept_one_copy,json=acceptOneCopy,proto3" json:"accept_one_copy,omitempty"`
 	// reserve_volumes is as in Pool. If it is absent, the setting stays.
 	ReserveVolumes *bool `protobuf:"varint,810,opt,name=reserve_volumes,json=reserveVolumes,proto3,oneof" json:"reserve_volumes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// confirmed accepts more replicas than the pool has zones. If it is absent, it counts as set.
+	Confirmed     *bool `protobuf:"varint,5,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetPoolRequest) Reset() {
@@ -528,6 +539,13 @@ func (x *SetPoolRequest) GetAcceptOneCopy() bool {
 func (x *SetPoolRequest) GetReserveVolumes() bool {
 	if x != nil && x.ReserveVolumes != nil {
 		return *x.ReserveVolumes
+	}
+	return false
+}
+
+func (x *SetPoolRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
 	}
 	return false
 }
@@ -654,11 +672,14 @@ const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\x0eListPoolsReply\x12*\n" +
 	"\x05pools\x18\x01 \x03(\v2\x14.ashlar.meta.v1.PoolR\x05pools\"%\n" +
 	"\x0fShowPoolRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"j\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x9b\x01\n" +
 	"\x11CreatePoolRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12%\n" +
-	"\x0eovercommit_max\x18\x03 \x01(\x01R\rovercommitMax\"\xe4\x02\n" +
+	"\x0eovercommit_max\x18\x03 \x01(\x01R\rovercommitMax\x12!\n" +
+	"\tconfirmed\x18\x04 \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\n" +
+	"_confirmed\"\x95\x03\n" +
 	"\x0eSetPoolRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\breplicas\x18\x02 \x01(\rH\x00R\breplicas\x88\x01\x01\x12*\n" +
@@ -666,11 +687,14 @@ const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\x05force\x18\x04 \x01(\bR\x05force\x126\n" +
 	"\x14backup_share_percent\x18\xe8\x02 \x01(\rH\x02R\x12backupSharePercent\x88\x01\x01\x12'\n" +
 	"\x0faccept_one_copy\x18\xe9\x02 \x01(\bR\racceptOneCopy\x12-\n" +
-	"\x0freserve_volumes\x18\xaa\x06 \x01(\bH\x03R\x0ereserveVolumes\x88\x01\x01B\v\n" +
+	"\x0freserve_volumes\x18\xaa\x06 \x01(\bH\x03R\x0ereserveVolumes\x88\x01\x01\x12!\n" +
+	"\tconfirmed\x18\x05 \x01(\bH\x04R\tconfirmed\x88\x01\x01B\v\n" +
 	"\t_replicasB\x11\n" +
 	"\x0f_overcommit_maxB\x17\n" +
 	"\x15_backup_share_percentB\x12\n" +
-	"\x10_reserve_volumes\"=\n" +
+	"\x10_reserve_volumesB\f\n" +
+	"\n" +
+	"_confirmed\"=\n" +
 	"\x11DeletePoolRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"\x11\n" +
@@ -716,6 +740,7 @@ func file_api_meta_v1_pool_proto_init() {
 		return
 	}
 	file_api_meta_v1_space_proto_init()
+	file_api_meta_v1_pool_proto_msgTypes[4].OneofWrappers = []any{}
 	file_api_meta_v1_pool_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -43,13 +43,32 @@ type change func(ctx context.Context, confirmed bool) error
 // any effects besides those that the metaserver names.
 func (inv *invocation) withConsent(ctx context.Context, h harm, f change) error {
 	err := f(ctx, inv.yes())
-	advice := adminapi.Advice(err, action.Confirmed)
-	if advice == "" || !inv.interactive() {
+	effect := unconfirmedEffect(err)
+	if effect == "" || !inv.interactive() {
 		return err
 	}
-	effect := strings.TrimSpace(strings.Replace(status.Convert(err).Message(), advice, "", 1))
 	h.Effects = append([]string{effect}, h.Effects...)
 	return inv.afterConsent(ctx, h, func(ctx context.Context) error { return f(ctx, true) })
+}
+
+// unconfirmedEffect returns the harm for which the metaserver wants a confirmation, or "".
+func unconfirmedEffect(err error) string {
+	advice := adminapi.Advice(err, action.Confirmed)
+	if advice == "" {
+		return ""
+	}
+	return strings.TrimSpace(strings.Replace(status.Convert(err).Message(), advice, "", 1))
+}
+
+// askOrWarn is withConsent for a change that can be undone. If nobody can be asked, it warns and continues.
+func (inv *invocation) askOrWarn(ctx context.Context, h harm, f change) error {
+	err := inv.withConsent(ctx, h, f)
+	effect := unconfirmedEffect(err)
+	if effect == "" {
+		return err
+	}
+	inv.Err.Note("Warning: %s", effect)
+	return f(ctx, true)
 }
 
 // takeFromHosts is withConsent for a change that can cut off hosts. During an upgrade, it asks in place of a metaserver that

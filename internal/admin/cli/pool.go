@@ -156,7 +156,12 @@ func poolCreate() *cobra.Command {
 			return err
 		}
 		q.Name = args[0]
-		p, err := inv.Admin.CreatePool(ctx, q)
+		var p *metav1.Pool
+		err = inv.askOrWarn(ctx, harm{Answer: q.GetName()}, func(ctx context.Context, confirmed bool) (err error) {
+			q.Confirmed = &confirmed
+			p, err = inv.Admin.CreatePool(ctx, q)
+			return err
+		})
 		if err != nil {
 			return err
 		}
@@ -200,7 +205,12 @@ func poolSet() *cobra.Command {
 			if q.Replicas == nil && q.OvercommitMax == nil && q.BackupSharePercent == nil && q.ReserveVolumes == nil && !q.GetAcceptOneCopy() {
 				return errors.New("nothing to change: specify --replicas N, --overcommit-max RATIO, --backup-share PERCENT or --reserve-volumes")
 			}
-			p, err := inv.Admin.SetPool(ctx, q)
+			var p *metav1.Pool
+			err := inv.askOrWarn(ctx, harm{Answer: q.GetName()}, func(ctx context.Context, confirmed bool) (err error) {
+				q.Confirmed = &confirmed
+				p, err = inv.Admin.SetPool(ctx, q)
+				return err
+			})
 			if err != nil {
 				return err
 			}

@@ -92,7 +92,12 @@ func volumeMove() *cobra.Command {
 	c := newCommand("move NAME", "Move a volume to another pool, or to other copysets in its pool", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
 			q.Name = args[0]
-			r, err := callWithTimeout(ctx, inv, inv.Admin.MoveVolume, q)
+			var r *metav1.MoveVolumeReply
+			err := inv.askOrWarn(ctx, harm{Answer: q.GetName()}, func(ctx context.Context, confirmed bool) (err error) {
+				q.Confirmed = &confirmed
+				r, err = callWithTimeout(ctx, inv, inv.Admin.MoveVolume, q)
+				return err
+			})
 			if err != nil && (q.GetDryRun() || q.GetCancel()) {
 				return err
 			}
@@ -126,6 +131,9 @@ The volume keeps its name, identity, snapshots, bindings, reservations, limits
 and schedule, and its next backup is incremental. If another default schedule
 applies to it in the new pool, the command says so. A moved clone becomes
 independent of its base. Clones of a moved volume stay where they are.
+
+On a terminal, a move to a pool with fewer replicas asks for confirmation,
+unless you specify --yes.
 
 If the volume is already moving, the command shows that move, or waits for it.
 The first move in a cluster finishes a pending upgrade.`

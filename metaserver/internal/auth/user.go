@@ -46,7 +46,7 @@ type User struct {
 	Unsealed *PasswordHash `json:"password,omitempty"`
 	SignIns  []SignIn      `json:"sign_ins,omitempty"`
 
-	// password is nil for a user without one. Replacing the user revokes the password and the sign-ins.
+	// password is nil for a user without one. Replacing the user revokes the password and the other sign-ins.
 	password *userPassword
 }
 
@@ -77,6 +77,9 @@ type UserSpec struct {
 	// Volumes are the names that begin with Prefix, also in the trash. Existing allows them, and another user with that prefix.
 	Volumes  []string
 	Existing bool
+	// CallerToken is the token of the call. If it is a sign-in of the replaced user, that stays valid, so that a lost
+	// response cannot lock the user out.
+	CallerToken string
 }
 
 // Create adds a user and returns their token.
@@ -101,6 +104,7 @@ func (us *Users) plan(q UserSpec, old *User, n int) (*User, error) {
 	u := &User{Name: q.Name, Rank: q.Rank.String(), CreatedUnixMs: us.c.majorityTime().UnixMilli(), Prefix: q.Prefix, Quota: q.Quota}
 	if old != nil {
 		u.Prefix, u.Quota = cmp.Or(u.Prefix, old.Prefix), cmp.Or(u.Quota, old.Quota)
+		u.SignIns = slices.DeleteFunc(slices.Clone(old.SignIns), func(s SignIn) bool { return s.Token != trust.SecretSum(q.CallerToken) })
 	}
 	if q.Life > 0 {
 		u.ExpiresUnixMs = us.c.majorityTime().Add(q.Life).UnixMilli()

@@ -35,6 +35,9 @@ func (a *adminServer) moveVolume(ctx context.Context, r *metav1.MoveVolumeReques
 	if r.GetCancel() && !r.GetDryRun() {
 		return moves.Cancel(ctx, r.GetName())
 	}
+	if err := checkMoveReplicas(ctx, r); err != nil {
+		return nil, err
+	}
 	q := &catalog.MoveRequest{Name: r.GetName(), Pool: r.GetPool(), Inherited: countInherited(ctx, r.GetName()), DryRun: r.GetDryRun()}
 	q.InUse = a.hostsNeedSpace(ctx, r.GetName())
 	if !q.DryRun {

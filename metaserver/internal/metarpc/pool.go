@@ -46,6 +46,9 @@ func (a *adminServer) CreatePool(ctx context.Context, r *metav1.CreatePoolReques
 	if r.GetReplicas() != 0 {
 		q.Replicas = new(int(r.GetReplicas()))
 	}
+	if err := a.checkZones(ctx, r.GetName(), r.GetReplicas(), r.Confirmed); err != nil {
+		return nil, err
+	}
 	return a.changePool(ctx, q)
 }
 
@@ -59,6 +62,9 @@ func (a *adminServer) SetPool(ctx context.Context, r *metav1.SetPoolRequest) (*m
 	}
 	if r.Replicas != nil {
 		q.Replicas = new(int(r.GetReplicas()))
+	}
+	if err := a.checkZones(ctx, r.GetName(), r.GetReplicas(), r.Confirmed); err != nil {
+		return nil, err
 	}
 	return a.changePool(ctx, q)
 }

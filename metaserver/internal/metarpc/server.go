@@ -114,6 +114,8 @@ type Term struct {
 	// Attempt is metastore.Store.Attempt. Applied reports whether a call has made its change, in this term or before.
 	Attempt func(context.Context, metastore.Request) (in context.Context, id string, end func())
 	Applied func(metastore.Request) bool
+	// NameApplied is metastore.Store.NameApplied.
+	NameApplied func(name string) bool
 	// Ping waits for a response from etcd.
 	Ping func(context.Context) error
 	// Level is the cluster's feature level. RaiseLevel stores the newest one, after which the term has to end.
@@ -314,6 +316,9 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 			return nil, err
 		}
 		defer end()
+		if in, err = t.withExpectedVolumes(in); err != nil {
+			return nil, s.toStatus(t, info.FullMethod, err)
+		}
 		ctx, end = t.withQuestions(in, info.FullMethod)
 		defer end()
 	}

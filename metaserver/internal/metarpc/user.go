@@ -21,7 +21,7 @@ func (ts *trustServer) CreateUser(ctx context.Context, r *metav1.CreateUserReque
 	t := termOf(ctx)
 	q := auth.UserSpec{
 		Name: r.GetName(), Rank: rank, Life: lifeOf(r.GetValidSeconds()), Replace: r.GetReplace(),
-		Prefix: r.GetPrefix(), Quota: r.GetQuota(), Existing: r.GetExisting(),
+		Prefix: r.GetPrefix(), Quota: r.GetQuota(), Existing: r.GetExisting(), CallerToken: tokenOf(ctx),
 	}
 	if q.Prefix != "" {
 		q.Volumes = t.Catalog.Volumes.NamesWith(q.Prefix)

@@ -55,6 +55,8 @@ func (a *adminServer) ShowAwaited(ctx context.Context, r *metav1.ShowAwaitedRequ
 	out := &metav1.ShowAwaitedReply{}
 	if c := termOf(ctx).waiting.of(callKey(ctx, r.GetRequest())); c != nil {
 		out.Awaited = c.Now(ctx, 0)
+		out.Running = true
 	}
+	out.Applied = termOf(ctx).NameApplied(r.GetRequest()) // afterwards, or a call that is just ending would be neither
 	return out, nil
 }

@@ -154,7 +154,7 @@ func (w *world) elect(names ...string) {
 	w.must(err)
 	store, err := metastore.Open(ctx, metastore.Options{Etcd: etcdclient.Of(w.etcd), Prefix: "/" + w.t.Name(), ElectionKey: key, Revision: put.Header.Revision, Valid: valid})
 	w.must(err)
-	t := &Term{Valid: valid, Exports: NewExports(log), EtcdProblem: store.Problem, Audit: &store.Audit, Applied: store.Applied}
+	t := &Term{Valid: valid, Exports: NewExports(log), EtcdProblem: store.Problem, Audit: &store.Audit, Applied: store.Applied, NameApplied: store.NameApplied}
 	t.SealKeys, err = sealkey.Open(ctx, sealkey.Options{Store: store, Log: log})
 	w.must(err)
 	t.History, err = metabackup.OpenHistory(ctx, store, time.Now)

@@ -133,3 +133,10 @@ func (s *Store) Applied(q Request) bool {
 	defer s.requests.Unlock()
 	return q.Name != "" && slices.ContainsFunc(s.requests.places[:], func(rec requestRecord) bool { return rec.Name == q.Name && rec.Digest == q.Digest })
 }
+
+// NameApplied reports whether any call with a name has made its change. It is false for a name that others could guess.
+func (s *Store) NameApplied(name string) bool {
+	s.requests.Lock()
+	defer s.requests.Unlock()
+	return randomName.MatchString(name) && slices.ContainsFunc(s.requests.places[:], func(rec requestRecord) bool { return rec.Name == name })
+}

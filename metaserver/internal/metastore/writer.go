@@ -59,9 +59,15 @@ type Guard func(change func() error) error
 // guardKey is the context key of a Writer's Guard.
 type guardKey struct{ w *Writer }
 
-// Guarded returns a context with which every Update of w passes through g.
+// Guarded returns a context with which every Update of w passes through g, within any Guard that ctx already has.
 func (w *Writer) Guarded(ctx context.Context, g Guard) context.Context {
-	return context.WithValue(ctx, guardKey{w}, g)
+	outer, ok := ctx.Value(guardKey{w}).(Guard)
+	if !ok {
+		return context.WithValue(ctx, guardKey{w}, g)
+	}
+	return context.WithValue(ctx, guardKey{w}, Guard(func(change func() error) error {
+		return outer(func() error { return g(change) })
+	}))
 }
 
 // Update runs f while holding the turn, stores the changes that f added to the Tx, and applies them to memory. The turn
