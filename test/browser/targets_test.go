@@ -39,7 +39,9 @@ func targets(b *tab) {
 	b.press("Unmap aaa", "lose access to this volume immediately")
 	b.fill("Type the volume name", "aaa")
 	b.press("Unmap", "Volume unmapped", "No volume is mapped")
-	b.press("Delete target", "Target deleted")
+	b.press("Delete target", "This cannot be undone")
+	b.fill("Type", iqn)
+	b.press("Delete", "Target deleted")
 }
 
 // schedule changes the schedule of two volumes on the page of one, and renames that volume.

@@ -128,7 +128,7 @@ func TestDefaultSchedulesInTheConsole(t *testing.T) {
 		says(t, d.submit(edit, form), "choose “Delete snapshots that are kept now”", `name="delete-snapshots"`)
 		form.Set("delete-snapshots", "on")
 		says(t, d.submit(edit, form), "Schedule saved")
-		says(t, d.submit(edit, url.Values{"do": {"unschedule"}}), "No default schedules")
+		says(t, d.submit("/remove?kind=default-schedule&selector=tier%3Dgold", url.Values{"do": {"remove"}, "typed": {"tier=gold"}}), "No default schedules")
 	})
 }
 

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -38,19 +39,66 @@ func (v *visit) affectedVolume(ctx context.Context) (*metav1.Volume, error) {
 	return nil, status.Error(codes.NotFound, "this volume is not in the trash")
 }
 
+// replacesContent reports whether the action gives the volume other content.
+func (v *visit) replacesContent() bool {
+	return slices.Contains([]string{"rollback", "restore", "refresh"}, v.Field("loss"))
+}
+
+// MayConfirm reports whether the visitor may carry out the action.
+func (v *visit) MayConfirm() bool {
+	switch v.Field("loss") {
+	case "unmap":
+		return v.May("UnmapLUN")
+	case "restore":
+		return v.May("RestoreLive")
+	case "zero-lost", "give-up":
+		return v.May("ChangeFill")
+	}
+	return v.Changes()
+}
+
+// lossSubject is what a destructive action applies to.
+type lossSubject struct {
+	volume *metav1.Volume
+	// snapshot is nil unless the action names one.
+	snapshot *metav1.Snapshot
+	// entries and groups are empty unless the action concerns hosts.
+	entries []access
+	groups  []group
+}
+
+func (v *visit) lossSubject(ctx context.Context) (a lossSubject, err error) {
+	if a.volume, err = v.affectedVolume(ctx); err != nil {
+		return a, err
+	}
+	if name := v.Field("snapshot"); name != "" {
+		a.snapshot, err = v.admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: cmp.Or(v.Field("of"), v.Field("name")), Name: name})
+		if err != nil {
+			return a, err
+		}
+	}
+	if v.replacesContent() || slices.Contains([]string{"unbind", "unmap", "clear-reservation"}, v.Field("loss")) {
+		a.entries, a.groups, err = v.accesses(ctx, a.volume)
+	}
+	return a, err
+}
+
+// confirmationVersion returns what the confirmation says about the action's effect.
+func (v *visit) confirmationVersion(a lossSubject) version {
+	out := newVersion("subject", a.volume.GetId(), "bytes", a.volume.GetSize(), "of-volume", a.snapshot.GetVolumeId(), "cut", a.snapshot.GetCut())
+	if v.Field("loss") == "delete" {
+		out["snapshots"] = []string{text(a.volume.GetSnapshots())}
+	}
+	out.addHosts(v.cutOff(a.entries))
+	return out
+}
+
 func confirmation(ctx context.Context, v *visit) (data, error) {
-	m, err := v.affectedVolume(ctx)
+	a, err := v.lossSubject(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var entries []access
-	var groups []group
-	if slices.Contains([]string{"unbind", "unmap", "clear-reservation"}, v.Field("loss")) {
-		entries, groups, err = v.accesses(ctx, m)
-		if err != nil {
-			return nil, err
-		}
-	}
+	m, entries, groups := a.volume, a.entries, a.groups
 	target := v.Field("iqn")
 	if at := slices.IndexFunc(groups, func(g group) bool { return g.GetIqn() == target }); at >= 0 {
 		target = adminapi.TargetName(groups[at].Target)
@@ -61,24 +109,34 @@ func confirmation(ctx context.Context, v *visit) (data, error) {
 		"Volume": m, "Keep": trashRetention(r), "Hosts": v.cutOff(entries), "Target": target, "Registrants": registered,
 		"InUse":      slices.ContainsFunc(registered, func(h *registrant) bool { return h.LoggedIn }),
 		"Unfinished": m.GetState() == metav1.VolumeState_VOLUME_STATE_PREPARING,
+		"Snapshot":   a.snapshot, "Version": v.confirmationVersion(a),
 	}, err
 }
 
-// cutOff returns the logged-in hosts from which an unbind or an unmap takes a volume with these entries.
+// cutOff returns the logged-in hosts from which the action takes a volume with these entries, or its content.
 func (v *visit) cutOff(entries []access) (out []*host) {
 	loss := v.Field("loss")
 	for _, a := range entries {
 		unbound := loss == "unbind" && a.Bound && (a.GetName() == v.Field("host") || a.Host == v.Field("host"))
-		if unbound || loss == "unmap" && a.Target == v.Field("iqn") {
-			out = append(out, a.Hosts...)
+		if !unbound && !v.replacesContent() && (loss != "unmap" || a.Target != v.Field("iqn")) {
+			continue
+		}
+		for _, h := range a.Hosts {
+			if !slices.ContainsFunc(out, func(other *host) bool { return other.Name == h.Name }) {
+				out = append(out, h)
+			}
 		}
 	}
 	return out
 }
 
 func confirm(ctx context.Context, v *visit) (string, error) {
-	m, err := v.affectedVolume(ctx)
+	a, err := v.lossSubject(ctx)
 	if err != nil {
+		return "", err
+	}
+	m := a.volume
+	if err := v.checkVersion("volume "+m.GetName(), v.confirmationVersion(a)); err != nil {
 		return "", err
 	}
 	if v.r.PostForm.Get("typed") != m.GetName() {

@@ -262,7 +262,7 @@ var allPages = map[string]page{
 	"/bind":     {name: "bind", show: bindPage, actions: actions{"bind": bind}},
 	"/export":   {name: "bind", show: bindPage, actions: actions{"bind": bind}}, // its released address
 	"/targets":  {name: "targets", show: targetsPage, actions: actions{"create": createTarget}},
-	"/target":   {name: "target", show: targetPage, actions: actions{"map": mapVolume, "allow": allowHost, "rename": renameHost, "delete": deleteTarget}},
+	"/target":   {name: "target", show: targetPage, actions: actions{"map": mapVolume, "allow": allowHost, "rename": renameHost}},
 	"/remove":   {name: "remove", show: removePage, actions: actions{"remove": remove}},
 	"/machines": {name: "machines", show: machinesPage, actions: actions{"invite": inviteMachine}},
 	"/machine": {name: "machine", show: machinePage, actions: actions{
@@ -294,9 +294,7 @@ var allPages = map[string]page{
 	"/test-standby":   {name: "test-standby", show: standbyStepPage, actions: actions{"test": testStandby}},
 	"/promote":        {name: "promote", show: standbyStepPage, actions: actions{"promote": promoteStandby}},
 
-	"/default-schedules": {name: "default-schedules", show: defaultSchedulesPage, actions: actions{
-		"schedule": setDefaultSchedule, "unschedule": removeDefaultSchedule,
-	}},
+	"/default-schedules": {name: "default-schedules", show: defaultSchedulesPage, actions: actions{"schedule": setDefaultSchedule}},
 
 	"/add-disk":     {name: "add-disk", show: addDiskPage, actions: actions{"add": addDisk}},
 	"/replace-disk": {name: "replace-disk", show: replaceDiskPage},
@@ -319,7 +317,7 @@ var allPages = map[string]page{
 	"/salvage":   {name: "salvage", show: salvagePage, actions: actions{"apply": applySalvage, "accept": acceptSalvaged}},
 	"/charts":    {name: "charts", show: chartsPage, actions: actions{"scrub": startScrub}},
 	"/work":      {name: "work", show: tasksPage},
-	"/users":     {name: "users", show: users, actions: actions{"create": createUser, "renew": renewUser, "remove": removeUser}},
+	"/users":     {name: "users", show: users, actions: actions{"create": createUser, "renew": renewUser}},
 	"/audit":     {name: "audit", show: audit},
 	"/account":   {name: "account", show: account, actions: actions{"password": setPassword, "sign-out": signOut}},
 	"/link":      {name: "link", show: link, public: true},

@@ -42,7 +42,15 @@ func (v *visit) toSignIn() {
 	if v.secret() != "" {
 		http.SetCookie(v.w, v.cookie("", -time.Second))
 	}
-	v.redirect("/sign-in")
+	v.redirect(v.SignInURL())
+}
+
+// SignInURL returns the address of the sign-in page that leads back to this page.
+func (v *visit) SignInURL() string {
+	if to := v.r.URL.RequestURI(); to != "/" && v.r.URL.Path != "/sign-in" && pageForm.MatchString(to) {
+		return address("/sign-in", "to", to)
+	}
+	return "/sign-in"
 }
 
 // linked reports whether the browser followed a link on another site. It does not send the cookie then.

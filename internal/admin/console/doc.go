@@ -24,6 +24,9 @@
 //  10. The history holds the statistics of all volumes. A visitor with a prefix gets only the series of a volume that
 //     the metaserver has shown them.
 //  11. A request that waits, for its client or for the cluster, holds nothing that other requests need.
+//  12. A form that is sent twice has one effect. Its calls have a request name, which the metaservers remember.
+//  13. A form applies only to what it has shown. The metaserver checks the ids of its volumes, and the action its version.
+//  14. A refused form returns with its error and its entries, except for secrets and confirmations.
 //
 // The files:
 //
@@ -31,6 +34,8 @@
 //	connections.go                    the limits on connections
 //	authority.go                      the client for visitors' tokens, and the authority that it trusts
 //	visit.go template.go              one request, from the cookie to the template; template functions
+//	forms.go submit.go version.go     what all forms share: hidden fields and refusals; one effect; the state that they show
+//	errors.go controls.go             errors in the console's words; the controls that stand for commands
 //	address.go cookie.go              addresses below a path prefix; the cookie, and links from other sites
 //	sections.go                       the menu: the sections, their tabs, and who sees them
 //	overview.go summary.go            the overview; its figures and its gauge

@@ -48,7 +48,7 @@ func sentence(err error) string {
 	if status.Code(err) == codes.Unimplemented {
 		return "This is not available, because the active metaserver runs an older release."
 	}
-	text := status.Convert(withAdvice(err, formAdvice)).Message()
+	text := forConsole(status.Convert(withAdvice(err, formAdvice)).Message())
 	return format.Capital(strings.TrimSuffix(text, ".")) + "."
 }
 

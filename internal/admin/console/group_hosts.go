@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -95,6 +96,9 @@ func (v *visit) requestedHosts(ctx context.Context) ([]*metav1.Host, error) {
 	t, err := v.optionalTarget(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if lines := adminapi.CommentedHosts(v.r.PostForm.Get("typed-hosts")); len(lines) > 0 {
+		return nil, fmt.Errorf("line %d begins with #, but has an initiator name: remove the # to add that host, or else the line", lines[0])
 	}
 	typed, err := adminapi.ParseHosts(v.r.PostForm.Get("typed-hosts"), t)
 	return append(hosts, typed...), err

@@ -59,5 +59,7 @@ func TestMachineDrain(t *testing.T) {
 	f.called("DrainMachine", `name: "m2" cancel: true`)
 	f.reply("ClusterStatus", `machines { name: "m2" drain { done: true } disks {} }`)
 	f.see(page, "", "drained", "can be removed")
+	f.see("/remove?kind=machine&name=m2", "", "Your role does not allow this")
+	f.as("admin")
 	f.see("/remove?kind=machine&name=m2", "", "no data loses a replica", "!one replica less")
 }

@@ -27,6 +27,29 @@ func (p pool) Changing() string {
 	return ""
 }
 
+// Version has the settings of the pool's form.
+func (p pool) Version() version {
+	orEmpty := func(n any) string {
+		if text(n) == "0" {
+			return ""
+		}
+		return text(n)
+	}
+	return newVersion("replicas", p.GetReplicas(), "overcommit", orEmpty(p.GetOvercommitMax()), "share", orEmpty(p.GetBackupSharePercent()), "reserve", p.GetReserveVolumes())
+}
+
+// Members has the number of disks that are removed with the pool.
+func (p pool) Members() version { return newVersion("disks", p.GetChunkservers()) }
+
+// checkPool refuses a form that has shown another state of its pool.
+func (v *visit) checkPool(ctx context.Context, state func(pool) version) error {
+	p, err := v.admin.ShowPool(ctx, &metav1.ShowPoolRequest{Name: v.Field("pool")})
+	if err != nil {
+		return err
+	}
+	return v.checkVersion("pool "+p.GetName(), state(pool{Pool: p}))
+}
+
 func poolsPage(ctx context.Context, v *visit) (data, error) {
 	r, err := v.admin.ListPools(ctx, &metav1.ListPoolsRequest{})
 	var pools []pool
@@ -54,16 +77,19 @@ func createPool(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	_, err = v.admin.CreatePool(ctx, &metav1.CreatePoolRequest{Name: v.Field("name"), Replicas: replicas, OvercommitMax: ratio})
+	_, err = v.admin.CreatePool(ctx, &metav1.CreatePoolRequest{Name: v.Field("name"), Replicas: replicas, OvercommitMax: ratio, Confirmed: v.confirmed()})
 	return "/pools?done=pool-created", err
 }
 
 func setPool(ctx context.Context, v *visit) (string, error) {
+	if err := v.checkPool(ctx, pool.Version); err != nil {
+		return "", err
+	}
 	replicas, ratio, err := v.poolFields()
 	if err != nil {
 		return "", err
 	}
-	q := &metav1.SetPoolRequest{Name: v.Field("pool"), Replicas: &replicas, OvercommitMax: &ratio, Force: v.poolConfirmed()}
+	q := &metav1.SetPoolRequest{Name: v.Field("pool"), Replicas: &replicas, OvercommitMax: &ratio, Force: v.poolConfirmed(), Confirmed: v.confirmed()}
 	if text := v.Field("share"); text != "" {
 		share, err := strconv.ParseUint(text, 10, 32)
 		if err != nil {
@@ -77,6 +103,9 @@ func setPool(ctx context.Context, v *visit) (string, error) {
 }
 
 func deletePool(ctx context.Context, v *visit) (string, error) {
+	if err := v.checkPool(ctx, pool.Members); err != nil {
+		return "", err
+	}
 	if !v.poolConfirmed() {
 		return "", fmt.Errorf("nothing was changed: to confirm, type the pool name, %s", v.Field("pool"))
 	}

@@ -43,8 +43,39 @@ func (v *visit) removal(ctx context.Context) (*removal, error) {
 		return v.standbyRemoval(ctx)
 	case "host":
 		return v.hostRemoval(ctx, name)
+	case "target":
+		return v.targetRemoval(ctx)
+	case "user":
+		return v.userRemoval(ctx, name)
+	case "default-schedule":
+		return v.defaultScheduleRemoval(ctx)
 	}
 	return nil, status.Error(codes.NotFound, "page not found")
+}
+
+// removalCalls has the call that removes each kind of subject.
+var removalCalls = map[string]string{
+	"chunkserver": "RemoveDisk", "gateway": "RemoveGateway", "machine": "RemoveMachine", "channel": "RemoveChannel",
+	"repository": "RemoveRepository", "backup": "DeleteBackup", "orphans": "DeleteOrphanedBackups", "standby": "DeleteStandby",
+	"host": "DenyInitiator", "target": "DeleteTarget", "user": "RemoveUser", "default-schedule": "SetSchedule",
+}
+
+// MayRemove reports whether the visitor may remove the page's kind of subject.
+func (v *visit) MayRemove() bool { return v.May(removalCalls[v.Field("kind")]) }
+
+// Version tells the subject from another one with the same name.
+func (r *removal) Version() version {
+	switch s := r.Subject.(type) {
+	case interface{ Version() version }:
+		return s.Version()
+	case *metav1.Repository:
+		return newVersion("location", s.GetUrl())
+	case interface{ GetDestination() string }:
+		return newVersion("destination", s.GetDestination())
+	case interface{ GetId() uint64 }:
+		return newVersion("subject", s.GetId())
+	}
+	return nil
 }
 
 func removePage(ctx context.Context, v *visit) (data, error) {
@@ -55,6 +86,9 @@ func removePage(ctx context.Context, v *visit) (data, error) {
 func remove(ctx context.Context, v *visit) (string, error) {
 	r, err := v.removal(ctx)
 	if err != nil {
+		return "", err
+	}
+	if err := v.checkVersion(r.Name, r.Version()); err != nil {
 		return "", err
 	}
 	if v.r.PostForm.Get("typed") != r.Name {
@@ -79,6 +113,19 @@ func (v *visit) gatewayRemoval(ctx context.Context, name string) (*removal, erro
 	}}, nil
 }
 
+// groupMember is an entry of an access list that is to be removed.
+type groupMember struct {
+	access
+	Group group
+}
+
+// Version has the hosts that the removal cuts off.
+func (m groupMember) Version() version {
+	out := newVersion("entry", m.GetName())
+	out.addHosts(m.Hosts)
+	return out
+}
+
 // hostRemoval removes an entry from the access list of a target.
 func (v *visit) hostRemoval(ctx context.Context, name string) (*removal, error) {
 	t, err := v.target(ctx)
@@ -93,10 +140,7 @@ func (v *visit) hostRemoval(ctx context.Context, name string) (*removal, error) 
 	if at < 0 {
 		return nil, status.Error(codes.NotFound, "the access list has no entry for this host")
 	}
-	subject := struct {
-		access
-		Group group
-	}{entries[at], g}
+	subject := groupMember{entries[at], g}
 	title := "Remove a host from " + adminapi.TargetName(t)
 	return &removal{subject, title, adminapi.HostName(subject.Initiator), address("/target", "iqn", t.GetIqn()), func(ctx context.Context) (string, error) {
 		changed, err := v.admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: t.GetIqn(), Initiator: name, Confirmed: v.confirmed()})

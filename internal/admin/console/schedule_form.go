@@ -79,6 +79,26 @@ func (v *visit) scheduleForm(c *metav1.Schedule) scheduleForm {
 			Weekday: v.Field("weekday"), Backup: v.Field("backup"), Keep: v.postedRetention("keep"), KeepBackups: v.postedRetention("keep-backups"),
 		}
 	}
+	return storedScheduleForm(c)
+}
+
+// scheduleVersion returns the version of a schedule, which may be nil.
+func scheduleVersion(c *metav1.Schedule) version {
+	f := storedScheduleForm(c)
+	out := newVersion("exists", c != nil, "every-count", f.Count, "every-unit", f.Unit, "weekday", cmp.Or(f.Weekday, f.Weekdays()[0]),
+		"at", f.At, "time-zone", f.TimeZone, "backup", cmp.Or(f.Backup, noBackups))
+	for _, rule := range slices.Concat(f.Keep, f.KeepBackups) {
+		out[rule.Field] = []string{rule.Count}
+	}
+	if c.GetSelector() == nil { // the volumes of a default schedule come and go
+		for _, name := range c.GetVolumes() {
+			out.add("volumes", name)
+		}
+	}
+	return out
+}
+
+func storedScheduleForm(c *metav1.Schedule) scheduleForm {
 	if c == nil {
 		c = &metav1.Schedule{EverySeconds: 24 * 3600, Keep: "7d,4w"}
 	}

@@ -70,6 +70,7 @@ var sections = []section{
 var kindPages = map[string]string{
 	"disk": "disks", "chunkserver": "disks", "gateway": "gateways", "machine": "machines", "host": "targets",
 	"channel": "notifications", "repository": "backups", "backup": "backups", "standby": "standby",
+	"target": "targets", "user": "users", "default-schedule": "default-schedules",
 }
 
 // Menu returns the sections with the tabs that the visitor may open.

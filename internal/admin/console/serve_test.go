@@ -43,11 +43,11 @@ func TestAddressesStayBelowPrefix(t *testing.T) {
 			t.Errorf("%s has no address", path)
 		}
 		for _, m := range found {
-			if to := resolve(t, "/ashlar"+path, m[1]); !regexp.MustCompile(`^/ashlar/(static/[a-z.]+|[a-z-]*)$`).MatchString(to) {
+			if to := resolve(t, "/ashlar"+path, m[1]); !regexp.MustCompile(`^/ashlar/(static/[a-z.]+|[a-z-]*|sign-in\?to=.*)$`).MatchString(to) {
 				t.Errorf("%s: %s leads to %s", path, m[1], to)
 			}
 		}
-		if to := resolve(t, "/ashlar"+path, w.Header().Get("Location")); w.Code == http.StatusSeeOther && to != "/ashlar/sign-in" {
+		if to := resolve(t, "/ashlar"+path, w.Header().Get("Location")); w.Code == http.StatusSeeOther && !strings.HasPrefix(to, "/ashlar/sign-in") {
 			t.Errorf("%s redirects to %s", path, to)
 		}
 	}

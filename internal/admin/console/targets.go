@@ -133,7 +133,20 @@ func allowHost(ctx context.Context, v *visit) (string, error) {
 	return targetChanged(t, "allowed"), err
 }
 
-func deleteTarget(ctx context.Context, v *visit) (string, error) {
-	_, err := v.admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: v.Field("iqn")})
-	return "/targets?done=target-deleted", err
+// Version has the members of the group.
+func (g group) Version() version {
+	out := newVersion("target", g.GetIqn())
+	for _, i := range g.GetInitiators() {
+		out.add("members", i.GetName())
+	}
+	return out
+}
+
+func (v *visit) targetRemoval(ctx context.Context) (*removal, error) {
+	t, err := v.target(ctx)
+	name := adminapi.TargetName(t)
+	return &removal{group{Target: t}, "Delete host group " + name, name, address("/target", "iqn", t.GetIqn()), func(ctx context.Context) (string, error) {
+		_, err := v.admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: t.GetIqn()})
+		return "/targets?done=target-deleted", err
+	}}, err
 }

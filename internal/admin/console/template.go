@@ -75,6 +75,8 @@ var templateFuncs = template.FuncMap{
 	"fillProgress":  adminapi.FillProgress,
 	"diskNames":     diskid.Of,
 	"serial":        serial,
+	"forConsole":    forConsole,
+	"past":          func(unixMs int64) bool { return unixMs < time.Now().UnixMilli() },
 	"startAgain":    func() []piece { return (&visit{}).OwnProse(adminapi.StartAgain) },
 }
 

@@ -7,7 +7,9 @@ import (
 	"strconv"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
@@ -42,7 +44,15 @@ func signIn(ctx context.Context, v *visit) (string, error) {
 		return "", err
 	}
 	http.SetCookie(v.w, v.cookie(r.GetSecret(), signInLife))
-	return "/", nil
+	return afterSignIn(v.Field("to")), nil
+}
+
+// afterSignIn returns the page that was asked for, if it is one of this console.
+func afterSignIn(to string) string {
+	if pageForm.MatchString(to) {
+		return to
+	}
+	return "/"
 }
 
 // signInLife is the lifetime of the cookie. The metaserver expires its token after the same time.
@@ -70,10 +80,35 @@ func setPassword(ctx context.Context, v *visit) (string, error) {
 
 func users(ctx context.Context, v *visit) (data, error) {
 	r, err := v.trust.ListUsers(ctx, &metav1.ListUsersRequest{})
-	if v.Token != "" { // it cannot be shown later, and the visitor's own new token has ended the sign-in
+	if v.Token != "" { // it cannot be shown later
 		err = nil
 	}
-	return data{"Users": r.GetUsers()}, err
+	var all []user
+	for _, u := range r.GetUsers() {
+		all = append(all, user{u})
+	}
+	return data{"Users": all}, err
+}
+
+// user is a user in a form.
+type user struct{ *metav1.User }
+
+// Version changes when the user is replaced, or gets another role.
+func (u user) Version() version {
+	return newVersion("created", u.GetCreatedUnixMs(), "rank", u.GetRole())
+}
+
+func (v *visit) user(ctx context.Context, name string) (user, error) {
+	r, err := v.trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+	if err != nil {
+		return user{}, err
+	}
+	for _, u := range r.GetUsers() {
+		if u.GetName() == name {
+			return user{u}, nil
+		}
+	}
+	return user{}, status.Error(codes.NotFound, "this user has been removed")
 }
 
 func createUser(ctx context.Context, v *visit) (string, error) {
@@ -93,16 +128,14 @@ const quotaMin = 1 << 20
 
 // renewUser gives a user a new token, with the role that the user has now. The metaserver keeps the prefix and quota.
 func renewUser(ctx context.Context, v *visit) (string, error) {
-	r, err := v.trust.ListUsers(ctx, &metav1.ListUsersRequest{})
+	u, err := v.user(ctx, v.Field("user"))
 	if err != nil {
 		return "", err
 	}
-	for _, u := range r.GetUsers() {
-		if u.GetName() == v.Field("user") {
-			return v.issueToken(ctx, &metav1.CreateUserRequest{Name: u.GetName(), Role: u.GetRole(), Replace: true})
-		}
+	if err := v.checkVersion("user "+u.GetName(), u.Version()); err != nil {
+		return "", err
 	}
-	return "", errors.New("this user has been removed: create the user again")
+	return v.issueToken(ctx, &metav1.CreateUserRequest{Name: u.GetName(), Role: u.GetRole(), Replace: true})
 }
 
 // issueToken shows the new token in the response itself, without a redirect: the token must not appear in a URL, and
@@ -118,7 +151,10 @@ func (v *visit) issueToken(ctx context.Context, q *metav1.CreateUserRequest) (st
 	return "", err
 }
 
-func removeUser(ctx context.Context, v *visit) (string, error) {
-	_, err := v.trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: v.Field("removed")})
-	return "/users?done=removed", err
+func (v *visit) userRemoval(ctx context.Context, name string) (*removal, error) {
+	u, err := v.user(ctx, name)
+	return &removal{u, "Remove user " + name, name, "/users", func(ctx context.Context) (string, error) {
+		_, err := v.trust.RemoveUser(ctx, &metav1.RemoveUserRequest{Name: name})
+		return "/users?done=removed", err
+	}}, err
 }

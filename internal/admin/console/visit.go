@@ -70,6 +70,10 @@ type visit struct {
 	scan *metav1.ScanLunsReply
 	// leftOver says for each volume id why an action on several has not changed it. It is nil for other actions.
 	leftOver map[uint64]string
+	// shownVolume is the volume that the page is about, or nil.
+	shownVolume *metav1.Volume
+	// repeated means that the posted form has taken effect before. downloads means that the page's form returns a file.
+	repeated, downloads bool
 
 	Page string
 	// User has no name if the visitor is not signed in.
@@ -102,11 +106,11 @@ func (v *visit) Limited() bool { return v.User.GetPrefix() != "" }
 // Administers reports whether the visitor's role may change pools and remove daemons.
 func (v *visit) Administers() bool { return v.Changes() && v.User.GetRole() != "operator" }
 
-// May reports whether the visitor may make a call of the service Admin. The status must have been fetched, because a
+// May reports whether the visitor may make a call of the service Admin or Trust. The status must have been fetched, because a
 // visitor without a token has fewer rights once the cluster has a certificate authority. It is false for a limited
 // visitor, so the forms that such a visitor may use depend on Changes instead.
 func (v *visit) May(call string) bool {
-	right := trust.Method("/"+metav1.Admin_ServiceDesc.ServiceName+"/"+call, nil)
+	right := cmp.Or(trust.Method("/"+metav1.Admin_ServiceDesc.ServiceName+"/"+call, nil), trust.Method("/"+metav1.Trust_ServiceDesc.ServiceName+"/"+call, nil))
 	if v.User.GetName() == "" {
 		return !right.Always || v.health.GetAccess() == "open" || slices.Contains(v.c.o.LoopbackCalls, call)
 	}
@@ -217,7 +221,7 @@ func (v *visit) authenticate(p page) (context.Context, bool) {
 // serve returns the handler of a page.
 func (c *Console) serve(p page) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		v := &visit{c: c, w: w, r: r, Page: p.name}
+		v := &visit{c: c, w: w, r: r, Page: p.name, downloads: p.download != nil}
 		ctx, ok := v.authenticate(p)
 		if !ok {
 			return
@@ -234,7 +238,7 @@ func (c *Console) serve(p page) http.HandlerFunc {
 			}
 			v.Error, code = sentence(err), statusOf(err)
 		} else if r.Method == http.MethodPost {
-			next, err := v.runAction(ctx, p.actions[v.r.PostForm.Get("do")])
+			next, err := v.submit(ctx, p.actions[v.r.PostForm.Get("do")])
 			if err != nil {
 				v.Error, code = sentence(err), statusOf(err)
 			} else if next != "" {
@@ -248,8 +252,12 @@ func (c *Console) serve(p page) http.HandlerFunc {
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
+		show := p.show
+		if v.repeated {
+			show = repeatedPage
+		}
 		var err error
-		if v.Data, err = p.show(ctx, v); err != nil {
+		if v.Data, err = show(ctx, v); err != nil {
 			v.renderError(err)
 			return
 		}
@@ -260,15 +268,6 @@ func (c *Console) serve(p page) http.HandlerFunc {
 		}
 		v.render(code)
 	}
-}
-
-func (v *visit) runAction(ctx context.Context, f func(context.Context, *visit) (string, error)) (string, error) {
-	if f == nil {
-		return "", status.Error(codes.InvalidArgument, "this page has no such form")
-	}
-	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
-	defer cancel()
-	return f(ctx, v)
 }
 
 // statusOf returns the HTTP status for an error. Errors that are not gRPC statuses concern the visitor's input.
@@ -302,14 +301,21 @@ func missing(context.Context, *visit) (data, error) {
 var rendering = make(chan struct{}, 32)
 
 // build returns the page.
-func (v *visit) build() (string, error) {
+func (v *visit) build() (page string, err error) {
 	rendering <- struct{}{}
 	defer func() { <-rendering }()
 	var out strings.Builder
 	if err := v.c.pages[v.Page].ExecuteTemplate(&out, "layout", v); err != nil {
 		return "", err
 	}
-	return v.relative(out.String()), nil
+	page = out.String()
+	if v.Error != "" && v.r.Method == http.MethodPost {
+		page, err = withRefusedForm(page, v.r.PostForm)
+	}
+	if !v.downloads {
+		page = v.withSharedFields(page)
+	}
+	return v.relative(page), err
 }
 
 func (v *visit) render(code int) {

@@ -12,8 +12,10 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 )
 
-func (v *visit) volume(ctx context.Context) (*metav1.Volume, error) {
-	return v.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.Field("name")})
+// volume returns the volume in the field "name". The forms of the page then apply only to that volume.
+func (v *visit) volume(ctx context.Context) (m *metav1.Volume, err error) {
+	v.shownVolume, err = v.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.Field("name")})
+	return v.shownVolume, err
 }
 
 // back returns the URL of the volume's page, with a success message.
@@ -130,7 +132,8 @@ func volume(ctx context.Context, v *visit) (data, error) {
 	if form := v.openForm(actions); form != "" {
 		v.Page = "volume-form"
 		return data{
-			"Volume": m, "Form": form, "Snapshots": ready, "Targets": otherTargets(m, groups), "LimitForm": v.limitForm(m.GetLimit()),
+			"Volume": m, "Form": form, "Snapshots": ready, "Targets": otherTargets(m, groups), "LimitForm": limitForm(m.GetLimit()),
+			"LimitVersion": limitVersion(m.GetLimit()), "ScheduleVersion": scheduleVersion(schedule),
 			"Schedule": schedule, "ScheduleForm": v.scheduleForm(schedule), "Repositories": writable(repositories, schedule.GetBackupRepository()),
 			"Group": slices.DeleteFunc(slices.Clone(schedule.GetVolumes()), func(name string) bool { return name == m.GetName() }),
 		}, nil

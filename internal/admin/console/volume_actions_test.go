@@ -55,8 +55,8 @@ func TestEachActionOpensItsForm(t *testing.T) {
 var (
 	inputField  = regexp.MustCompile(`<input [^>]*name="([^"]*)" value="([^"]*)"`)
 	selectField = regexp.MustCompile(`(?s)<select name="([^"]*)">(.*?)</select>`)
-	selected    = regexp.MustCompile(`<option (?:value="([^"]*)")?[^>]*selected>([^<]*)`)
-	firstOption = regexp.MustCompile(`<option (?:value="([^"]*)")?[^>]*>([^<]*)`)
+	selected    = regexp.MustCompile(`<option ?(?:value="([^"]*)")?[^>]*selected(?:="")?>([^<]*)`)
+	firstOption = regexp.MustCompile(`<option ?(?:value="([^"]*)")?[^>]*>([^<]*)`)
 )
 
 // formValues returns what a browser sends for the text fields and lists of a page.

@@ -8,12 +8,8 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 )
 
-// limitForm returns the values for the form of a volume's limit: those of a refused attempt, or else the current ones. A
-// rate without a limit is empty.
-func (v *visit) limitForm(l *metav1.VolumeLimit) adminapi.LimitFields {
-	if v.r.PostForm.Get("do") == "limit" {
-		return v.limitFields()
-	}
+// limitForm returns the values for the form of a volume's limit. A rate without a limit is empty.
+func limitForm(l *metav1.VolumeLimit) adminapi.LimitFields {
 	f := adminapi.NewLimitFields(l)
 	if l.GetIops() == 0 {
 		f.IOPS = ""
@@ -24,12 +20,24 @@ func (v *visit) limitForm(l *metav1.VolumeLimit) adminapi.LimitFields {
 	return f
 }
 
+func limitVersion(l *metav1.VolumeLimit) version {
+	f := limitForm(l)
+	return newVersion("iops", f.IOPS, "bandwidth", f.Bandwidth, "burst", f.Burst, "weight", f.Weight)
+}
+
 func (v *visit) limitFields() adminapi.LimitFields {
 	return adminapi.LimitFields{IOPS: v.Field("iops"), Bandwidth: v.Field("bandwidth"), Burst: v.Field("burst"), Weight: v.Field("weight")}
 }
 
 // setLimit sets all values of a volume's limit. An empty field has its default.
 func setLimit(ctx context.Context, v *visit) (string, error) {
+	m, err := v.volume(ctx)
+	if err != nil {
+		return "", err
+	}
+	if err := v.checkVersion("the limit", limitVersion(m.GetLimit())); err != nil {
+		return "", err
+	}
 	f := v.limitFields()
 	unset := adminapi.NewLimitFields(nil)
 	q, err := adminapi.LimitFields{

@@ -16,7 +16,7 @@ func movePage(ctx context.Context, v *visit) (data, error) {
 		return nil, err
 	}
 	out := data{"Volume": m}
-	if adminapi.Moving(m.GetMove()) || !v.Changes() {
+	if adminapi.Moving(m.GetMove()) || !v.Changes() || v.Limited() {
 		return out, nil
 	}
 	pools, err := v.admin.ListPools(ctx, &metav1.ListPoolsRequest{})
@@ -37,7 +37,7 @@ func movePage(ctx context.Context, v *visit) (data, error) {
 }
 
 func startMove(ctx context.Context, v *visit) (string, error) {
-	_, err := v.admin.MoveVolume(ctx, &metav1.MoveVolumeRequest{Name: v.Field("name"), Pool: v.Field("pool")})
+	_, err := v.admin.MoveVolume(ctx, &metav1.MoveVolumeRequest{Name: v.Field("name"), Pool: v.Field("pool"), Confirmed: v.confirmed()})
 	return v.back("move"), err
 }
 

@@ -21,7 +21,7 @@ func TestMoveShowsItsPlanFirst(t *testing.T) {
 	f.see("/move?name=db&pool=ssd", "", "about 1 GiB per replica, including 1 snapshot, to 4 copysets in pool ssd", "no longer depend on golden@v1")
 	f.called("MoveVolume", `name: "db" pool: "ssd" dry_run: true`)
 	f.see("/move?name=db&pool=ssd", "do=move", "Move started")
-	f.called("MoveVolume", `name: "db" pool: "ssd"`)
+	f.called("MoveVolume", `name: "db" pool: "ssd" confirmed: false`)
 
 	f.reply("MoveVolume", status.Error(codes.ResourceExhausted, "the copy does not fit"))
 	f.see("/move?name=db&pool=ssd", "", "The copy does not fit.", "Show the plan", "!Move to pool")

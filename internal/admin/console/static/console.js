@@ -1,5 +1,5 @@
 // The pages work without this script. It refreshes the elements marked data-live, shows local times, and enables the buttons
-// that copy or select.
+// that copy or select. It also shows that a form is being sent.
 // A page on which the console is expected to stop explains that in the attribute data-expected.
 
 const every = 2000; // minimum time between fetches, in ms
@@ -8,6 +8,7 @@ const stale = document.getElementById("stale");
 const live = [...document.querySelectorAll("[data-live]")];
 const retry = document.querySelector("[data-retry]");
 let fresh = new Date();
+let sending = null; // the form whose response has not arrived
 
 // fetchPage resolves with the request once it has finished. The browser parses the response, so no text becomes markup here.
 function fetchPage() {
@@ -72,6 +73,7 @@ function update(node, next) {
 
 async function refresh() {
   const request = await fetchPage();
+  if (sending) return;
   const page = request.response;
   const signedOut = page && new URL(request.responseURL).pathname !== location.pathname;
   if (signedOut || (retry && request.status === 200)) {
@@ -88,6 +90,7 @@ async function refresh() {
     for (const part of live) {
       const next = page.getElementById(part.id);
       if (next) update(part, next);
+      else if (part.dataset.live === "required") location.replace(location.href); // the rest of the page is outdated too
     }
     // Rows may have moved, and a selection belongs to the value, not to the position.
     document.querySelectorAll("[data-pick]").forEach((box) => (box.checked = picked.has(box.value)));
@@ -153,6 +156,24 @@ document.addEventListener("click", async (event) => {
   clearTimeout(copiedTimer);
   copiedTimer = setTimeout(() => (copied.textContent = ""), 3000);
 });
+
+// setSending marks the form that is being sent, or none.
+function setSending(form) {
+  if (sending) sending.ariaBusy = null;
+  if (form) form.ariaBusy = "true";
+  sending = form;
+  clearTimeout(copiedTimer);
+  copied.textContent = form ? "Working…" : "";
+}
+
+// A second click would discard the response to the first, which may have a token.
+document.addEventListener("submit", (event) => {
+  if (!event.target.elements["form-key"] || event.submitter?.formMethod === "get") return;
+  if (sending) event.preventDefault();
+  else if (!event.defaultPrevented) setSending(event.target);
+});
+addEventListener("pageshow", () => setSending(null)); // the back button
+window.navigation?.addEventListener("navigateerror", () => setSending(null)); // the stop button
 
 // A button with data-select names an element, and selects the check boxes of its main list. If all are selected, it clears them.
 document.addEventListener("click", (event) => {
