@@ -45,7 +45,7 @@ func (ts *Targets) Bind(ctx context.Context, q *BindRequest) (BindResult, error)
 }
 
 func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err error) {
-	if out.Volume, err = ts.volumeToMap(q.Volume); err != nil {
+	if out.Volume, err = ts.cat.Volumes.named(q.Volume); err != nil {
 		return err
 	}
 	v := out.Volume

@@ -3,11 +3,9 @@ package catalog
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -35,7 +33,7 @@ func (ts *Targets) MapVolumes(ctx context.Context, target string, volumes []stri
 
 // mapVolume adds a volume to t, unless t maps it.
 func (ts *Targets) mapVolume(t *TargetRecord, volume string, o MapOptions) error {
-	v, err := ts.volumeToMap(volume)
+	v, err := ts.cat.Volumes.named(volume)
 	if err != nil {
 		return err
 	}
@@ -66,16 +64,6 @@ func (t *TargetRecord) errNoFreeLUN(volume string) error {
 	}
 	return apierr.New(apierr.Exhausted, "target %s has no free LUN for volume %q except %d, which Windows does not see: %s. If no host "+
 		"runs Windows, choose that LUN (ashlar target map %[1]s %[2]s --lun %[3]d)", t.Name(), volume, lunMax, remedy)
-}
-
-// volumeToMap returns the volume that a host is to get. For the name of a snapshot, its error says how a host can read one.
-func (ts *Targets) volumeToMap(name string) (*VolumeRecord, error) {
-	volume, snapshot, _ := strings.Cut(name, "@")
-	if names.Volume(volume) != nil || names.Snapshot(snapshot) != nil {
-		return ts.cat.Volumes.named(name)
-	}
-	return nil, apierr.New(apierr.NotFound, "%s names a snapshot, and hosts get only volumes: clone it, which copies no data "+
-		"(ashlar volume clone %[1]s %.50[2]s-copy), and use the clone. To keep it unchanged, map it with ashlar target map --read-only", name, volume)
 }
 
 // share marks t.LUNs[i] as shared if c says so, and reports whether that is a change.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -26,6 +27,10 @@ func parseNAA(reference string) (naa [16]byte, ok bool) {
 func errNoVolume(name string) error {
 	if _, ok := parseNAA(name); !ok && strings.HasPrefix(name, naaPrefix) {
 		return apierr.New(apierr.NotFound, "there is no volume %q: naa: must be followed by 32 hexadecimal digits (see ashlar volume show)", name)
+	}
+	if volume, snapshot, _ := strings.Cut(name, "@"); names.Volume(volume) == nil && names.Snapshot(snapshot) == nil {
+		return apierr.New(apierr.NotFound, "there is no volume %q: for a snapshot, see ashlar volume snapshot --help. To read it on a host, "+
+			"clone it (ashlar volume clone %[1]s %.50[2]s-copy), and map the clone with ashlar target map --read-only", name, volume)
 	}
 	return apierr.New(apierr.NotFound, "there is no volume %q: see ashlar volume list", name)
 }

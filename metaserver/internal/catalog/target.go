@@ -308,7 +308,7 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 		return nil, apierr.New(apierr.Invalid, "a LUN must be a number from 0 to %d, not %d", lunMax, lun)
 	}
 	return ts.change(ctx, iqn, o.Consent, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
-		v, err := ts.volumeToMap(volume)
+		v, err := ts.cat.Volumes.named(volume)
 		if err != nil {
 			return false, err
 		}
