@@ -54,6 +54,8 @@ stage_files() {
   put lib/systemd/system/ashlar.service <packaging/ashlar.service
   put lib/systemd/system/ashlar-disks.service <packaging/ashlar-disks.service
   put lib/systemd/system/ashlar-host.service <packaging/ashlar-host.service
+  put lib/udev/rules.d/61-ashlar-disks.rules <packaging/61-ashlar-disks.rules
+  install packaging/ashlar-false-raid "$stage/lib/udev/"
   ashlar man "$stage/share/man/man1"
   gzip -9n "$stage"/share/man/man1/*
   ashlar completion bash | put share/bash-completion/completions/ashlar
@@ -81,6 +83,7 @@ archive() {
   mkdir "$dir"
   cp -r "$stage"/{bin,lib,share} "$dir/"
   sed -i 's|=/usr/bin/|=/usr/local/bin/|' "$dir"/lib/systemd/system/*.service
+  sed -i 's|"/usr/lib/|"/usr/local/lib/|' "$dir"/lib/udev/rules.d/*.rules
   install -m644 LICENSE "$dir/share/doc/ashlar/"
   install packaging/scripts/{postinstall,preremove,postremove,uninstall}.sh "$dir/share/ashlar/"
   touch "$dir/share/ashlar/files"

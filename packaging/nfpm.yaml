@@ -18,6 +18,8 @@ contents:
   - {src: lib/systemd/system/ashlar.service, dst: /usr/lib/systemd/system/ashlar.service}
   - {src: lib/systemd/system/ashlar-disks.service, dst: /usr/lib/systemd/system/ashlar-disks.service}
   - {src: lib/systemd/system/ashlar-host.service, dst: /usr/lib/systemd/system/ashlar-host.service}
+  - {src: lib/udev/rules.d/61-ashlar-disks.rules, dst: /usr/lib/udev/rules.d/61-ashlar-disks.rules}
+  - {src: lib/udev/ashlar-false-raid, dst: /usr/lib/udev/ashlar-false-raid}
   - {src: share/man/man1/*, dst: /usr/share/man/man1/}
   - {src: share/bash-completion/completions/ashlar, dst: /usr/share/bash-completion/completions/ashlar}
   - {src: share/fish/vendor_completions.d/ashlar.fish, dst: /usr/share/fish/vendor_completions.d/ashlar.fish}
@@ -31,6 +33,7 @@ contents:
   - {src: packaging/copyright, dst: /usr/share/doc/ashlar/copyright, packager: deb}
   - {src: packaging/lintian-overrides, dst: /usr/share/lintian/overrides/ashlar, packager: deb}
   - {src: packaging/needrestart.conf, dst: /etc/needrestart/conf.d/ashlar.conf, type: config, packager: deb}
+  - {src: packaging/initramfs-hook, dst: /usr/share/initramfs-tools/hooks/ashlar, file_info: {mode: 0755}, packager: deb}
 umask: 0o022
 scripts:
   postinstall: packaging/scripts/postinstall.sh
@@ -47,5 +50,8 @@ overrides:
     depends: [/usr/sbin/useradd, util-linux, xfsprogs]
     recommends: [cryptsetup, smartmontools]
     suggests: [qemu-img, iscsi-initiator-utils, device-mapper-multipath]
+deb:
+  triggers:
+    activate_noawait: [update-initramfs]
 rpm:
   buildhost: localhost

@@ -148,3 +148,21 @@ func (m *machine) replace(ctx context.Context, old, spare, password string) erro
 	b.picture("disks")
 	return b.err
 }
+
+// TestRAIDSignatures boots with udev and mdadm, and with a host's data that looks like a RAID superblock. guest/raid.sh has the steps.
+func TestRAIDSignatures(t *testing.T) {
+	testenv.Need(t, testenv.Root)
+	m := &machine{t: t, dir: t.TempDir()}
+	m.share = cmp.Or(os.Getenv("E2E_PACKAGES"), m.file("share"))
+	if os.Getenv("E2E_PACKAGES") == "" {
+		e2e.Tool(t, packageMax, "make", "-C", "../..", "package", "ARCH=amd64", "DIST="+m.share)
+	}
+	options := []string{"--systemd", "--mem", "2048", "--disk", m.file("root.qcow2"), "--share", m.share}
+	for _, name := range []string{"old", "new", "half"} {
+		e2e.Tool(t, e2e.ToolMax, "truncate", "-s", "8G", m.file(name))
+		options = append(options, "--drive", m.file(name))
+	}
+	for _, step := range []string{"prepare", "rebooted"} {
+		e2e.BootVM(t, bootMax, options, func(string) {}, "raid.sh", step)
+	}
+}

@@ -3,7 +3,8 @@
 // Package packages builds the packages and uses them in the test VM with systemd. The tests need root, the build tag e2e and
 // "make test-deps FOR=packages". The scripts that run in the VM are in test/vm/guest.
 //
-// For TestDiskReplacement, E2E_PACKAGES=DIR uses the package in DIR instead of building one, and E2E_PICTURES=DIR saves screenshots.
+// For TestDiskReplacement and TestRAIDSignatures, E2E_PACKAGES=DIR uses the package in DIR instead of building one. For the first,
+// E2E_PICTURES=DIR saves screenshots.
 // For TestAccidentsAfterUpgrade, it uses the packages in DIR/old and DIR/new.
 package packages
 

@@ -25,7 +25,7 @@ old=$(rpm -qp --queryformat '%{VERSION}' "$work"/share/old/*.rpm)
 [ "$(rpm -qp --queryformat '%{PREUN}' "$new"/*.rpm)" = "$(cat packaging/scripts/preremove.sh)" ]
 rpm -qp --requires "$new"/*.rpm | grep -x xfsprogs
 # The VM runs only the .deb, so the .rpm must have the same files, apart from each format's own.
-common() { grep -vE 'lintian|needrestart|/licenses/|/copyright$|/changelog.gz$' | sed 's|^\./|/|; s|vendor-completions|site-functions|' | sort; }
+common() { grep -vE 'lintian|needrestart|initramfs|/licenses/|/copyright$|/changelog.gz$' | sed 's|^\./|/|; s|vendor-completions|site-functions|' | sort; }
 diff <(dpkg-deb --contents "$new"/ashlar_*.deb | awk '/^-/ { print $NF }' | common) <(rpm -qplv "$new"/*.rpm | awk '/^-/ { print $NF }' | common)
 
 bash test/packages/test-package-proxmox.sh "$new"

@@ -8,10 +8,10 @@ release=bookworm
 export E2E_DEBIAN=12
 name=${IMAGE_NAME:-systemd}
 packages=systemd,systemd-sysv,dbus,udev,kmod,iproute2,procps,jq,bash-completion
-packages+=,open-iscsi,multipath-tools,e2fsprogs,xfsprogs,cryptsetup-bin,smartmontools${IMAGE_PACKAGES:+,$IMAGE_PACKAGES}
+packages+=,open-iscsi,multipath-tools,e2fsprogs,xfsprogs,cryptsetup-bin,smartmontools,mdadm${IMAGE_PACKAGES:+,$IMAGE_PACKAGES}
 modules="virtio_pci virtio_net virtio_blk virtio_rng qemu_fw_cfg 9p 9pnet_virtio scsi_mod sd_mod sg iscsi_tcp autofs4
   dm-mod dm-multipath dm-round-robin dm-service-time scsi_dh_alua ext4 xfs crc32c_generic dm-crypt xts ecb aesni-intel algif_skcipher loop
-  virtio_scsi nvme ahci ${IMAGE_MODULES-}"
+  virtio_scsi nvme ahci md-mod raid1 ${IMAGE_MODULES-}"
 [ "${1-}" != --check ] || bash build.sh --check
 base=$(bash build.sh)
 key=$({ echo "$release ${base##*/} $packages" "$modules"; cat build-systemd.sh; } | sha256sum | cut -c1-12)
