@@ -41,6 +41,8 @@ type Binding struct {
 	Note string `protobuf:"bytes,6,opt,name=note,proto3" json:"note,omitempty"`
 	// created_unix_ms is when the host was bound.
 	CreatedUnixMs int64 `protobuf:"varint,7,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
+	// suspended is as in Initiator: the host has no access until it is bound again.
+	Suspended     bool `protobuf:"varint,8,opt,name=suspended,proto3" json:"suspended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -122,6 +124,13 @@ func (x *Binding) GetCreatedUnixMs() int64 {
 		return x.CreatedUnixMs
 	}
 	return 0
+}
+
+func (x *Binding) GetSuspended() bool {
+	if x != nil {
+		return x.Suspended
+	}
+	return false
 }
 
 // BindingCredentials are the CHAP credentials of a binding, as in Initiator.
@@ -668,7 +677,7 @@ var File_api_meta_v1_binding_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_binding_proto_rawDesc = "" +
 	"\n" +
-	"\x19api/meta/v1/binding.proto\x12\x0eashlar.meta.v1\"\xbf\x01\n" +
+	"\x19api/meta/v1/binding.proto\x12\x0eashlar.meta.v1\"\xdd\x01\n" +
 	"\aBinding\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
@@ -676,7 +685,8 @@ const file_api_meta_v1_binding_proto_rawDesc = "" +
 	"\tinitiator\x18\x04 \x01(\tR\tinitiator\x12\x16\n" +
 	"\x06shared\x18\x05 \x01(\bR\x06shared\x12\x12\n" +
 	"\x04note\x18\x06 \x01(\tR\x04note\x12&\n" +
-	"\x0fcreated_unix_ms\x18\a \x01(\x03R\rcreatedUnixMs\"\xc0\x01\n" +
+	"\x0fcreated_unix_ms\x18\a \x01(\x03R\rcreatedUnixMs\x12\x1c\n" +
+	"\tsuspended\x18\b \x01(\bR\tsuspended\"\xc0\x01\n" +
 	"\x12BindingCredentials\x12\x1b\n" +
 	"\tchap_user\x18\x01 \x01(\tR\bchapUser\x12\x1f\n" +
 	"\vchap_secret\x18\x02 \x01(\tR\n" +

@@ -161,7 +161,9 @@ type Disk struct {
 	// error says why the disk has failed or cannot be mounted, or is empty.
 	Error string `protobuf:"bytes,14,opt,name=error,proto3" json:"error,omitempty"`
 	// erase means that the disk is being removed, and that its drive is erased at the end if it works until then.
-	Erase         bool `protobuf:"varint,15,opt,name=erase,proto3" json:"erase,omitempty"`
+	Erase bool `protobuf:"varint,15,opt,name=erase,proto3" json:"erase,omitempty"`
+	// irreplaceable means that the other disks cannot rebuild all of its data now, as in a pool with one replica.
+	Irreplaceable bool `protobuf:"varint,16,opt,name=irreplaceable,proto3" json:"irreplaceable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -297,6 +299,13 @@ func (x *Disk) GetError() string {
 func (x *Disk) GetErase() bool {
 	if x != nil {
 		return x.Erase
+	}
+	return false
+}
+
+func (x *Disk) GetIrreplaceable() bool {
+	if x != nil {
+		return x.Irreplaceable
 	}
 	return false
 }
@@ -557,7 +566,7 @@ const file_api_meta_v1_disk_admin_proto_rawDesc = "" +
 	"\x05disks\x18\x01 \x03(\v2\x14.ashlar.meta.v1.DiskR\x05disks\x125\n" +
 	"\adevices\x18\x02 \x03(\v2\x1b.ashlar.meta.v1.OtherDeviceR\adevices\x12'\n" +
 	"\x0fsilent_machines\x18\x03 \x03(\tR\x0esilentMachines\x128\n" +
-	"\berasures\x18\x04 \x03(\v2\x1c.ashlar.meta.v1.DriveErasureR\berasures\"\xb8\x03\n" +
+	"\berasures\x18\x04 \x03(\v2\x1c.ashlar.meta.v1.DriveErasureR\berasures\"\xde\x03\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x14\n" +
@@ -576,7 +585,8 @@ const file_api_meta_v1_disk_admin_proto_rawDesc = "" +
 	"releasable\x12\x18\n" +
 	"\amanaged\x18\r \x01(\bR\amanaged\x12\x14\n" +
 	"\x05error\x18\x0e \x01(\tR\x05error\x12\x14\n" +
-	"\x05erase\x18\x0f \x01(\bR\x05erase\"\xb5\x01\n" +
+	"\x05erase\x18\x0f \x01(\bR\x05erase\x12$\n" +
+	"\rirreplaceable\x18\x10 \x01(\bR\rirreplaceable\"\xb5\x01\n" +
 	"\x0eAddDiskRequest\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x16\n" +
 	"\x06serial\x18\x02 \x01(\tR\x06serial\x12\x12\n" +

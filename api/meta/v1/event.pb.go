@@ -439,7 +439,7 @@ func (x *IncidentRecord) GetCurrentImpact() string {
 type ListIncidentsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// limit is the maximum number of past incidents: 100 by default, and at most 1,000. The first page also has those that are
-	// ongoing, or have ended in the last 5 minutes.
+	// ongoing. An incident that has ended never changes.
 	Limit uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	// before is 0, or the next of the last response.
 	Before        uint64 `protobuf:"varint,2,opt,name=before,proto3" json:"before,omitempty"`

@@ -416,7 +416,9 @@ type Worker struct {
 	// jobs are the ids of the jobs that it works on.
 	Jobs []uint64 `protobuf:"varint,6,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
 	// stalled has the sorted names of the repositories in whose directories a call of the worker is overdue.
-	Stalled       []string `protobuf:"bytes,7,rep,name=stalled,proto3" json:"stalled,omitempty"`
+	Stalled []string `protobuf:"bytes,7,rep,name=stalled,proto3" json:"stalled,omitempty"`
+	// missing has the sorted names of the repositories that the worker does not find in their directories.
+	Missing       []string `protobuf:"bytes,8,rep,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -496,6 +498,13 @@ func (x *Worker) GetJobs() []uint64 {
 func (x *Worker) GetStalled() []string {
 	if x != nil {
 		return x.Stalled
+	}
+	return nil
+}
+
+func (x *Worker) GetMissing() []string {
+	if x != nil {
+		return x.Missing
 	}
 	return nil
 }
@@ -615,7 +624,7 @@ const file_api_meta_v1_job_proto_rawDesc = "" +
 	"\x0eShowJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\"\n" +
 	"\x10CancelJobRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\"\xa8\x01\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"\xc2\x01\n" +
 	"\x06Worker\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x18\n" +
@@ -623,7 +632,8 @@ const file_api_meta_v1_job_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x0e\n" +
 	"\x02up\x18\x05 \x01(\bR\x02up\x12\x12\n" +
 	"\x04jobs\x18\x06 \x03(\x04R\x04jobs\x12\x18\n" +
-	"\astalled\x18\a \x03(\tR\astalled\"\x14\n" +
+	"\astalled\x18\a \x03(\tR\astalled\x12\x18\n" +
+	"\amissing\x18\b \x03(\tR\amissing\"\x14\n" +
 	"\x12ListWorkersRequest\"D\n" +
 	"\x10ListWorkersReply\x120\n" +
 	"\aworkers\x18\x01 \x03(\v2\x16.ashlar.meta.v1.WorkerR\aworkersB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"

@@ -705,7 +705,7 @@ type MachineDisk struct {
 	Dir string `protobuf:"bytes,2,opt,name=dir,proto3" json:"dir,omitempty"`
 	// pool is the name of the chunkserver's pool.
 	Pool string `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
-	// state is ok, slow, draining, failed, replaced, down or unknown.
+	// state is ok, slow, draining, drained, failed, replaced, down or unknown.
 	State string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	// capacity and used are as in Chunkserver.
 	Capacity uint64 `protobuf:"varint,5,opt,name=capacity,proto3" json:"capacity,omitempty"`

@@ -2087,7 +2087,7 @@ type Initiator struct {
 	ChapRotating bool `protobuf:"varint,7,opt,name=chap_rotating,json=chapRotating,proto3" json:"chap_rotating,omitempty"`
 	// binding is the number of the binding that owns the entry, or 0. AllowInitiator ignores it.
 	Binding uint64 `protobuf:"varint,330,opt,name=binding,proto3" json:"binding,omitempty"`
-	// host is the readable name that AllowHosts has given the host, or empty. AllowInitiator ignores it.
+	// host is the readable name that AllowHosts or BindVolume has given the host, or empty. AllowInitiator ignores it.
 	Host string `protobuf:"bytes,400,opt,name=host,proto3" json:"host,omitempty"`
 	// chap_generated means that ShowHostSecrets returns the secret. Requests ignore it.
 	ChapGenerated bool `protobuf:"varint,401,opt,name=chap_generated,json=chapGenerated,proto3" json:"chap_generated,omitempty"`
@@ -4412,7 +4412,9 @@ func (*ListChunkserversRequest) Descriptor() ([]byte, []int) {
 type ListChunkserversReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// chunkservers are sorted by id.
-	Chunkservers  []*Chunkserver `protobuf:"bytes,1,rep,name=chunkservers,proto3" json:"chunkservers,omitempty"`
+	Chunkservers []*Chunkserver `protobuf:"bytes,1,rep,name=chunkservers,proto3" json:"chunkservers,omitempty"`
+	// removed has the sorted ids of the chunkservers that were removed. They cannot register again.
+	Removed       []uint64 `protobuf:"varint,2,rep,packed,name=removed,proto3" json:"removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4450,6 +4452,13 @@ func (*ListChunkserversReply) Descriptor() ([]byte, []int) {
 func (x *ListChunkserversReply) GetChunkservers() []*Chunkserver {
 	if x != nil {
 		return x.Chunkservers
+	}
+	return nil
+}
+
+func (x *ListChunkserversReply) GetRemoved() []uint64 {
+	if x != nil {
+		return x.Removed
 	}
 	return nil
 }
@@ -5868,8 +5877,12 @@ type ClusterStatusReply struct {
 	OkToStop *OkToStop `protobuf:"bytes,252,opt,name=ok_to_stop,json=okToStop,proto3" json:"ok_to_stop,omitempty"`
 	// one_copy_since_unix_ms is as in Pool, for all pools.
 	OneCopySinceUnixMs int64 `protobuf:"varint,900,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// workers are sorted by name.
+	Workers []*Worker `protobuf:"bytes,901,rep,name=workers,proto3" json:"workers,omitempty"`
+	// dev means that "ashlar dev" runs the cluster.
+	Dev           bool `protobuf:"varint,902,opt,name=dev,proto3" json:"dev,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterStatusReply) Reset() {
@@ -6138,6 +6151,20 @@ func (x *ClusterStatusReply) GetOneCopySinceUnixMs() int64 {
 		return x.OneCopySinceUnixMs
 	}
 	return 0
+}
+
+func (x *ClusterStatusReply) GetWorkers() []*Worker {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+func (x *ClusterStatusReply) GetDev() bool {
+	if x != nil {
+		return x.Dev
+	}
+	return false
 }
 
 // EtcdMember is a member of the etcd cluster that stores the metadata.
@@ -11095,9 +11122,10 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x05error\x18\t \x01(\tR\x05error\x12\x18\n" +
 	"\astalled\x18\n" +
 	" \x01(\tR\astalled\"\x19\n" +
-	"\x17ListChunkserversRequest\"X\n" +
+	"\x17ListChunkserversRequest\"r\n" +
 	"\x15ListChunkserversReply\x12?\n" +
-	"\fchunkservers\x18\x01 \x03(\v2\x1b.ashlar.meta.v1.ChunkserverR\fchunkservers\"(\n" +
+	"\fchunkservers\x18\x01 \x03(\v2\x1b.ashlar.meta.v1.ChunkserverR\fchunkservers\x12\x18\n" +
+	"\aremoved\x18\x02 \x03(\x04R\aremoved\"(\n" +
 	"\x16ShowChunkserverRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\xc2\x01\n" +
 	"\x14ShowChunkserverReply\x12=\n" +
@@ -11193,7 +11221,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rheader_digest\x18\x04 \x01(\tR\fheaderDigest\x12\x1f\n" +
 	"\vdata_digest\x18\x05 \x01(\tR\n" +
 	"dataDigest\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xf9\v\n" +
+	"\x14ClusterStatusRequest\"\xbf\f\n" +
 	"\x12ClusterStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -11232,7 +11260,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rusage_unknown\x18\xfb\x01 \x01(\bR\fusageUnknown\x127\n" +
 	"\n" +
 	"ok_to_stop\x18\xfc\x01 \x01(\v2\x18.ashlar.meta.v1.OkToStopR\bokToStop\x123\n" +
-	"\x16one_copy_since_unix_ms\x18\x84\a \x01(\x03R\x12oneCopySinceUnixMs\"\xc2\x01\n" +
+	"\x16one_copy_since_unix_ms\x18\x84\a \x01(\x03R\x12oneCopySinceUnixMs\x121\n" +
+	"\aworkers\x18\x85\a \x03(\v2\x16.ashlar.meta.v1.WorkerR\aworkers\x12\x11\n" +
+	"\x03dev\x18\x86\a \x01(\bR\x03dev\"\xc2\x01\n" +
 	"\n" +
 	"EtcdMember\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x18\n" +
@@ -11982,172 +12012,173 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Shutdown)(nil),                      // 149: ashlar.meta.v1.Shutdown
 	(*UpgradeProgress)(nil),               // 150: ashlar.meta.v1.UpgradeProgress
 	(*OkToStop)(nil),                      // 151: ashlar.meta.v1.OkToStop
-	(*DownPortal)(nil),                    // 152: ashlar.meta.v1.DownPortal
-	(*Links)(nil),                         // 153: ashlar.meta.v1.Links
-	(*Figures)(nil),                       // 154: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                     // 155: ashlar.meta.v1.Scrubbing
-	(*RevocationsReport)(nil),             // 156: ashlar.meta.v1.RevocationsReport
-	(*ReservedSpaceReport)(nil),           // 157: ashlar.meta.v1.ReservedSpaceReport
-	(*Revocations)(nil),                   // 158: ashlar.meta.v1.Revocations
-	(*ReservedSpaceOrder)(nil),            // 159: ashlar.meta.v1.ReservedSpaceOrder
-	(*Traffic)(nil),                       // 160: ashlar.meta.v1.Traffic
-	(*EndedLogin)(nil),                    // 161: ashlar.meta.v1.EndedLogin
-	(*VolumeReservations)(nil),            // 162: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),            // 163: ashlar.meta.v1.LimitVolumeRequest
-	(*ReserveVolumeRequest)(nil),          // 164: ashlar.meta.v1.ReserveVolumeRequest
-	(*LabelVolumeRequest)(nil),            // 165: ashlar.meta.v1.LabelVolumeRequest
-	(*ShowVolumeReservationRequest)(nil),  // 166: ashlar.meta.v1.ShowVolumeReservationRequest
-	(*ClearVolumeReservationRequest)(nil), // 167: ashlar.meta.v1.ClearVolumeReservationRequest
-	(*CreateSnapshotRequest)(nil),         // 168: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 169: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),           // 170: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 171: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),            // 172: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),          // 173: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),          // 174: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),           // 175: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),            // 176: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),          // 177: ashlar.meta.v1.FlattenVolumeRequest
-	(*MoveVolumeRequest)(nil),             // 178: ashlar.meta.v1.MoveVolumeRequest
-	(*RollbackVolumeRequest)(nil),         // 179: ashlar.meta.v1.RollbackVolumeRequest
-	(*CloneVolumesRequest)(nil),           // 180: ashlar.meta.v1.CloneVolumesRequest
-	(*RollbackVolumesRequest)(nil),        // 181: ashlar.meta.v1.RollbackVolumesRequest
-	(*ScanLunsRequest)(nil),               // 182: ashlar.meta.v1.ScanLunsRequest
-	(*CreateFromLunsRequest)(nil),         // 183: ashlar.meta.v1.CreateFromLunsRequest
-	(*ReleaseLunsRequest)(nil),            // 184: ashlar.meta.v1.ReleaseLunsRequest
-	(*ChangeFillRequest)(nil),             // 185: ashlar.meta.v1.ChangeFillRequest
-	(*WriteImportRequest)(nil),            // 186: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),           // 187: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),           // 188: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),          // 189: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),       // 190: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),       // 191: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),       // 192: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),            // 193: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),               // 194: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),                // 195: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),              // 196: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),           // 197: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),            // 198: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),             // 199: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),           // 200: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),           // 201: ashlar.meta.v1.DeleteBackupRequest
-	(*ListOrphanedBackupsRequest)(nil),    // 202: ashlar.meta.v1.ListOrphanedBackupsRequest
-	(*DeleteOrphanedBackupsRequest)(nil),  // 203: ashlar.meta.v1.DeleteOrphanedBackupsRequest
-	(*PruneRepositoryRequest)(nil),        // 204: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),          // 205: ashlar.meta.v1.RestoreBackupRequest
-	(*RestoreLiveRequest)(nil),            // 206: ashlar.meta.v1.RestoreLiveRequest
-	(*CreateStandbyRequest)(nil),          // 207: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),           // 208: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),            // 209: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),         // 210: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),          // 211: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),         // 212: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),             // 213: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),           // 214: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),           // 215: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),            // 216: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),              // 217: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),             // 218: ashlar.meta.v1.ListEventsRequest
-	(*ListIncidentsRequest)(nil),          // 219: ashlar.meta.v1.ListIncidentsRequest
-	(*AddChannelRequest)(nil),             // 220: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 221: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 222: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 223: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 224: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 225: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 226: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 227: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 228: ashlar.meta.v1.DeletePoolRequest
-	(*ListDisksRequest)(nil),              // 229: ashlar.meta.v1.ListDisksRequest
-	(*AddDiskRequest)(nil),                // 230: ashlar.meta.v1.AddDiskRequest
-	(*RemoveDiskRequest)(nil),             // 231: ashlar.meta.v1.RemoveDiskRequest
-	(*PlanSalvageRequest)(nil),            // 232: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 233: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 234: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 235: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 236: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 237: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 238: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 239: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 240: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 241: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 242: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 243: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 244: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 245: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 246: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 247: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 248: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 249: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 250: ashlar.meta.v1.ReportWorkerRequest
-	(*ReportFillsRequest)(nil),            // 251: ashlar.meta.v1.ReportFillsRequest
-	(*ClaimWorkRequest)(nil),              // 252: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 253: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 254: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 255: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 256: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 257: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 258: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 259: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 260: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 261: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 262: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 263: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 264: ashlar.meta.v1.MoveVolumeReply
-	(*ScanLunsReply)(nil),                 // 265: ashlar.meta.v1.ScanLunsReply
-	(*WriteImportReply)(nil),              // 266: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 267: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 268: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 269: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 270: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 271: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 272: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 273: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 274: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 275: ashlar.meta.v1.ShowBackupReply
-	(*ListOrphanedBackupsReply)(nil),      // 276: ashlar.meta.v1.ListOrphanedBackupsReply
-	(*Standby)(nil),                       // 277: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 278: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 279: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 280: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 281: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 282: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 283: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 284: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 285: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 286: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 287: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 288: ashlar.meta.v1.ListEventsReply
-	(*ListIncidentsReply)(nil),            // 289: ashlar.meta.v1.ListIncidentsReply
-	(*Channel)(nil),                       // 290: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 291: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 292: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 293: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 294: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 295: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 296: ashlar.meta.v1.DeletePoolReply
-	(*ListDisksReply)(nil),                // 297: ashlar.meta.v1.ListDisksReply
-	(*AddDiskReply)(nil),                  // 298: ashlar.meta.v1.AddDiskReply
-	(*Disk)(nil),                          // 299: ashlar.meta.v1.Disk
-	(*SalvagePlan)(nil),                   // 300: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 301: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 302: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 303: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 304: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 305: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 306: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 307: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 308: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 309: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 310: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 311: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 312: ashlar.meta.v1.ReportWorkerReply
-	(*ReportFillsReply)(nil),              // 313: ashlar.meta.v1.ReportFillsReply
-	(*ClaimWorkReply)(nil),                // 314: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 315: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 316: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 317: ashlar.meta.v1.ResolveTransferReply
+	(*Worker)(nil),                        // 152: ashlar.meta.v1.Worker
+	(*DownPortal)(nil),                    // 153: ashlar.meta.v1.DownPortal
+	(*Links)(nil),                         // 154: ashlar.meta.v1.Links
+	(*Figures)(nil),                       // 155: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                     // 156: ashlar.meta.v1.Scrubbing
+	(*RevocationsReport)(nil),             // 157: ashlar.meta.v1.RevocationsReport
+	(*ReservedSpaceReport)(nil),           // 158: ashlar.meta.v1.ReservedSpaceReport
+	(*Revocations)(nil),                   // 159: ashlar.meta.v1.Revocations
+	(*ReservedSpaceOrder)(nil),            // 160: ashlar.meta.v1.ReservedSpaceOrder
+	(*Traffic)(nil),                       // 161: ashlar.meta.v1.Traffic
+	(*EndedLogin)(nil),                    // 162: ashlar.meta.v1.EndedLogin
+	(*VolumeReservations)(nil),            // 163: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),            // 164: ashlar.meta.v1.LimitVolumeRequest
+	(*ReserveVolumeRequest)(nil),          // 165: ashlar.meta.v1.ReserveVolumeRequest
+	(*LabelVolumeRequest)(nil),            // 166: ashlar.meta.v1.LabelVolumeRequest
+	(*ShowVolumeReservationRequest)(nil),  // 167: ashlar.meta.v1.ShowVolumeReservationRequest
+	(*ClearVolumeReservationRequest)(nil), // 168: ashlar.meta.v1.ClearVolumeReservationRequest
+	(*CreateSnapshotRequest)(nil),         // 169: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 170: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),           // 171: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 172: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),            // 173: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),          // 174: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),          // 175: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),           // 176: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),            // 177: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),          // 178: ashlar.meta.v1.FlattenVolumeRequest
+	(*MoveVolumeRequest)(nil),             // 179: ashlar.meta.v1.MoveVolumeRequest
+	(*RollbackVolumeRequest)(nil),         // 180: ashlar.meta.v1.RollbackVolumeRequest
+	(*CloneVolumesRequest)(nil),           // 181: ashlar.meta.v1.CloneVolumesRequest
+	(*RollbackVolumesRequest)(nil),        // 182: ashlar.meta.v1.RollbackVolumesRequest
+	(*ScanLunsRequest)(nil),               // 183: ashlar.meta.v1.ScanLunsRequest
+	(*CreateFromLunsRequest)(nil),         // 184: ashlar.meta.v1.CreateFromLunsRequest
+	(*ReleaseLunsRequest)(nil),            // 185: ashlar.meta.v1.ReleaseLunsRequest
+	(*ChangeFillRequest)(nil),             // 186: ashlar.meta.v1.ChangeFillRequest
+	(*WriteImportRequest)(nil),            // 187: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),           // 188: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),           // 189: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),          // 190: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),       // 191: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),       // 192: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),       // 193: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),            // 194: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),               // 195: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),                // 196: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),              // 197: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),           // 198: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),            // 199: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),             // 200: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),           // 201: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),           // 202: ashlar.meta.v1.DeleteBackupRequest
+	(*ListOrphanedBackupsRequest)(nil),    // 203: ashlar.meta.v1.ListOrphanedBackupsRequest
+	(*DeleteOrphanedBackupsRequest)(nil),  // 204: ashlar.meta.v1.DeleteOrphanedBackupsRequest
+	(*PruneRepositoryRequest)(nil),        // 205: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),          // 206: ashlar.meta.v1.RestoreBackupRequest
+	(*RestoreLiveRequest)(nil),            // 207: ashlar.meta.v1.RestoreLiveRequest
+	(*CreateStandbyRequest)(nil),          // 208: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),           // 209: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),            // 210: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),         // 211: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),          // 212: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),         // 213: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),             // 214: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),           // 215: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),           // 216: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),            // 217: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),              // 218: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),             // 219: ashlar.meta.v1.ListEventsRequest
+	(*ListIncidentsRequest)(nil),          // 220: ashlar.meta.v1.ListIncidentsRequest
+	(*AddChannelRequest)(nil),             // 221: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 222: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 223: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 224: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 225: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 226: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 227: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 228: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 229: ashlar.meta.v1.DeletePoolRequest
+	(*ListDisksRequest)(nil),              // 230: ashlar.meta.v1.ListDisksRequest
+	(*AddDiskRequest)(nil),                // 231: ashlar.meta.v1.AddDiskRequest
+	(*RemoveDiskRequest)(nil),             // 232: ashlar.meta.v1.RemoveDiskRequest
+	(*PlanSalvageRequest)(nil),            // 233: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 234: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 235: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 236: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 237: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 238: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 239: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 240: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 241: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 242: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 243: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 244: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 245: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 246: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 247: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 248: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 249: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 250: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 251: ashlar.meta.v1.ReportWorkerRequest
+	(*ReportFillsRequest)(nil),            // 252: ashlar.meta.v1.ReportFillsRequest
+	(*ClaimWorkRequest)(nil),              // 253: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 254: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 255: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 256: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 257: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 258: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 259: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 260: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 261: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 262: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 263: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 264: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 265: ashlar.meta.v1.MoveVolumeReply
+	(*ScanLunsReply)(nil),                 // 266: ashlar.meta.v1.ScanLunsReply
+	(*WriteImportReply)(nil),              // 267: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 268: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 269: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 270: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 271: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 272: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 273: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 274: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 275: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 276: ashlar.meta.v1.ShowBackupReply
+	(*ListOrphanedBackupsReply)(nil),      // 277: ashlar.meta.v1.ListOrphanedBackupsReply
+	(*Standby)(nil),                       // 278: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 279: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 280: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 281: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 282: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 283: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 284: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 285: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 286: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 287: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 288: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 289: ashlar.meta.v1.ListEventsReply
+	(*ListIncidentsReply)(nil),            // 290: ashlar.meta.v1.ListIncidentsReply
+	(*Channel)(nil),                       // 291: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 292: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 293: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 294: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 295: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 296: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 297: ashlar.meta.v1.DeletePoolReply
+	(*ListDisksReply)(nil),                // 298: ashlar.meta.v1.ListDisksReply
+	(*AddDiskReply)(nil),                  // 299: ashlar.meta.v1.AddDiskReply
+	(*Disk)(nil),                          // 300: ashlar.meta.v1.Disk
+	(*SalvagePlan)(nil),                   // 301: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 302: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 303: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 304: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 305: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 306: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 307: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 308: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 309: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 310: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 311: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 312: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 313: ashlar.meta.v1.ReportWorkerReply
+	(*ReportFillsReply)(nil),              // 314: ashlar.meta.v1.ReportFillsReply
+	(*ClaimWorkReply)(nil),                // 315: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 316: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 317: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 318: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	126, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
@@ -12216,348 +12247,349 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	150, // 63: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
 	143, // 64: ashlar.meta.v1.ClusterStatusReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
 	151, // 65: ashlar.meta.v1.ClusterStatusReply.ok_to_stop:type_name -> ashlar.meta.v1.OkToStop
-	152, // 66: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	78,  // 67: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	150, // 68: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
-	141, // 69: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	82,  // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	41,  // 71: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	42,  // 72: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	153, // 73: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	154, // 74: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	155, // 75: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	141, // 76: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	156, // 77: ashlar.meta.v1.ChunkserverHeartbeatRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
-	157, // 78: ashlar.meta.v1.ChunkserverHeartbeatRequest.reserved_space:type_name -> ashlar.meta.v1.ReservedSpaceReport
-	43,  // 79: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	84,  // 80: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	83,  // 81: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	87,  // 82: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	86,  // 83: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	158, // 84: ashlar.meta.v1.ChunkserverHeartbeatReply.revocations:type_name -> ashlar.meta.v1.Revocations
-	159, // 85: ashlar.meta.v1.ChunkserverHeartbeatReply.reserved_space:type_name -> ashlar.meta.v1.ReservedSpaceOrder
-	91,  // 86: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	92,  // 87: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	94,  // 88: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	95,  // 89: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	96,  // 90: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	90,  // 91: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	88,  // 92: ashlar.meta.v1.Order.take_over:type_name -> ashlar.meta.v1.TakeOver
-	89,  // 93: ashlar.meta.v1.Order.confirm:type_name -> ashlar.meta.v1.ConfirmMembers
-	43,  // 94: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	93,  // 95: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 96: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	83,  // 97: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	153, // 98: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	160, // 99: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	103, // 100: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	102, // 101: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	152, // 102: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	100, // 103: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
-	101, // 104: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
-	105, // 105: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	68,  // 106: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	142, // 107: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
-	143, // 108: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	161, // 109: ashlar.meta.v1.ReportSessionsRequest.ended:type_name -> ashlar.meta.v1.EndedLogin
-	20,  // 110: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	6,   // 111: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	44,  // 112: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	86,  // 113: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	74,  // 114: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	162, // 115: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	111, // 116: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	110, // 117: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
-	116, // 118: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	116, // 119: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	116, // 120: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	9,   // 121: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	10,  // 122: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	13,  // 123: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	14,  // 124: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	17,  // 125: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	19,  // 126: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	16,  // 127: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	163, // 128: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	164, // 129: ashlar.meta.v1.Admin.ReserveVolume:input_type -> ashlar.meta.v1.ReserveVolumeRequest
-	165, // 130: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	15,  // 131: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	166, // 132: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
-	167, // 133: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
-	168, // 134: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	169, // 135: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	170, // 136: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	171, // 137: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	172, // 138: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	173, // 139: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	174, // 140: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	175, // 141: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	176, // 142: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	177, // 143: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	178, // 144: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
-	179, // 145: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	180, // 146: ashlar.meta.v1.Admin.CloneVolumes:input_type -> ashlar.meta.v1.CloneVolumesRequest
-	181, // 147: ashlar.meta.v1.Admin.RollbackVolumes:input_type -> ashlar.meta.v1.RollbackVolumesRequest
-	182, // 148: ashlar.meta.v1.Admin.ScanLuns:input_type -> ashlar.meta.v1.ScanLunsRequest
-	183, // 149: ashlar.meta.v1.Admin.CreateFromLuns:input_type -> ashlar.meta.v1.CreateFromLunsRequest
-	184, // 150: ashlar.meta.v1.Admin.ReleaseLuns:input_type -> ashlar.meta.v1.ReleaseLunsRequest
-	185, // 151: ashlar.meta.v1.Admin.ChangeFill:input_type -> ashlar.meta.v1.ChangeFillRequest
-	9,   // 152: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	186, // 153: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	187, // 154: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	188, // 155: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	189, // 156: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	190, // 157: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	191, // 158: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	192, // 159: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	193, // 160: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	194, // 161: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	195, // 162: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	196, // 163: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	197, // 164: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	198, // 165: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	199, // 166: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	200, // 167: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	201, // 168: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	202, // 169: ashlar.meta.v1.Admin.ListOrphanedBackups:input_type -> ashlar.meta.v1.ListOrphanedBackupsRequest
-	203, // 170: ashlar.meta.v1.Admin.DeleteOrphanedBackups:input_type -> ashlar.meta.v1.DeleteOrphanedBackupsRequest
-	204, // 171: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	205, // 172: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	206, // 173: ashlar.meta.v1.Admin.RestoreLive:input_type -> ashlar.meta.v1.RestoreLiveRequest
-	207, // 174: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	208, // 175: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	209, // 176: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	210, // 177: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	211, // 178: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	212, // 179: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	213, // 180: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	214, // 181: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	24,  // 182: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	25,  // 183: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	27,  // 184: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	28,  // 185: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	30,  // 186: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	31,  // 187: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
-	32,  // 188: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	33,  // 189: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	34,  // 190: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
-	36,  // 191: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
-	38,  // 192: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	39,  // 193: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	66,  // 194: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	70,  // 195: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	215, // 196: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	216, // 197: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	217, // 198: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	218, // 199: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	219, // 200: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
-	220, // 201: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	221, // 202: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	222, // 203: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	223, // 204: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	224, // 205: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	225, // 206: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	226, // 207: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	227, // 208: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	228, // 209: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	48,  // 210: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	50,  // 211: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	53,  // 212: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	229, // 213: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
-	230, // 214: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
-	231, // 215: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
-	54,  // 216: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	232, // 217: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	233, // 218: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	56,  // 219: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	58,  // 220: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	234, // 221: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	235, // 222: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	236, // 223: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	237, // 224: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	238, // 225: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	62,  // 226: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	64,  // 227: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	65,  // 228: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	60,  // 229: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	75,  // 230: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	76,  // 231: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	76,  // 232: ashlar.meta.v1.Admin.FinishOfflineUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	239, // 233: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	240, // 234: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	241, // 235: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	242, // 236: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	243, // 237: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	244, // 238: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	117, // 239: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	119, // 240: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	79,  // 241: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	81,  // 242: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	97,  // 243: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	97,  // 244: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	99,  // 245: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	106, // 246: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	245, // 247: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	108, // 248: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	112, // 249: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	114, // 250: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	246, // 251: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	247, // 252: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	248, // 253: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	249, // 254: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	121, // 255: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	250, // 256: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	251, // 257: ashlar.meta.v1.Node.ReportFills:input_type -> ashlar.meta.v1.ReportFillsRequest
-	252, // 258: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	253, // 259: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	254, // 260: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	255, // 261: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 262: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	12,  // 263: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 264: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 265: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	18,  // 266: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 267: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 268: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 269: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 270: ashlar.meta.v1.Admin.ReserveVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 271: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 272: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	135, // 273: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	256, // 274: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	257, // 275: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	258, // 276: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	259, // 277: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	260, // 278: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	261, // 279: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	261, // 280: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	262, // 281: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	263, // 282: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 283: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 284: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	264, // 285: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 286: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 287: ashlar.meta.v1.Admin.CloneVolumes:output_type -> ashlar.meta.v1.ChangedVolumes
-	11,  // 288: ashlar.meta.v1.Admin.RollbackVolumes:output_type -> ashlar.meta.v1.ChangedVolumes
-	265, // 289: ashlar.meta.v1.Admin.ScanLuns:output_type -> ashlar.meta.v1.ScanLunsReply
-	11,  // 290: ashlar.meta.v1.Admin.CreateFromLuns:output_type -> ashlar.meta.v1.ChangedVolumes
-	265, // 291: ashlar.meta.v1.Admin.ReleaseLuns:output_type -> ashlar.meta.v1.ScanLunsReply
-	6,   // 292: ashlar.meta.v1.Admin.ChangeFill:output_type -> ashlar.meta.v1.Volume
-	6,   // 293: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	266, // 294: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 295: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	267, // 296: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	268, // 297: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	268, // 298: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	269, // 299: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	270, // 300: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	271, // 301: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	272, // 302: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	273, // 303: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	273, // 304: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	273, // 305: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	274, // 306: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	275, // 307: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	273, // 308: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	273, // 309: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	276, // 310: ashlar.meta.v1.Admin.ListOrphanedBackups:output_type -> ashlar.meta.v1.ListOrphanedBackupsReply
-	273, // 311: ashlar.meta.v1.Admin.DeleteOrphanedBackups:output_type -> ashlar.meta.v1.Job
-	273, // 312: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	273, // 313: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	11,  // 314: ashlar.meta.v1.Admin.RestoreLive:output_type -> ashlar.meta.v1.ChangedVolumes
-	277, // 315: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	278, // 316: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	279, // 317: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	280, // 318: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	281, // 319: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	282, // 320: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	283, // 321: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	284, // 322: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	20,  // 323: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	26,  // 324: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	20,  // 325: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	29,  // 326: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	20,  // 327: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	20,  // 328: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	20,  // 329: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	20,  // 330: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	20,  // 331: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	37,  // 332: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	20,  // 333: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	20,  // 334: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	67,  // 335: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	71,  // 336: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	285, // 337: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	286, // 338: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	287, // 339: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	288, // 340: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	289, // 341: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
-	290, // 342: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	291, // 343: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	292, // 344: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	293, // 345: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	294, // 346: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	295, // 347: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	295, // 348: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	295, // 349: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	296, // 350: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	49,  // 351: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	51,  // 352: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	40,  // 353: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	297, // 354: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
-	298, // 355: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
-	299, // 356: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
-	55,  // 357: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	300, // 358: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	300, // 359: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	57,  // 360: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	59,  // 361: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	301, // 362: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	302, // 363: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	303, // 364: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	304, // 365: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	305, // 366: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	63,  // 367: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	44,  // 368: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	44,  // 369: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	61,  // 370: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	77,  // 371: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	77,  // 372: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	77,  // 373: ashlar.meta.v1.Admin.FinishOfflineUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	306, // 374: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	150, // 375: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	150, // 376: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	150, // 377: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	150, // 378: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	307, // 379: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	118, // 380: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	120, // 381: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	80,  // 382: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	85,  // 383: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	98,  // 384: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	98,  // 385: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	104, // 386: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	107, // 387: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	308, // 388: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	109, // 389: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	113, // 390: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	115, // 391: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	309, // 392: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	162, // 393: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	310, // 394: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	311, // 395: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	122, // 396: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	312, // 397: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	313, // 398: ashlar.meta.v1.Node.ReportFills:output_type -> ashlar.meta.v1.ReportFillsReply
-	314, // 399: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	315, // 400: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	316, // 401: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	317, // 402: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	262, // [262:403] is the sub-list for method output_type
-	121, // [121:262] is the sub-list for method input_type
-	121, // [121:121] is the sub-list for extension type_name
-	121, // [121:121] is the sub-list for extension extendee
-	0,   // [0:121] is the sub-list for field type_name
+	152, // 66: ashlar.meta.v1.ClusterStatusReply.workers:type_name -> ashlar.meta.v1.Worker
+	153, // 67: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	78,  // 68: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	150, // 69: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
+	141, // 70: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	82,  // 71: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	41,  // 72: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	42,  // 73: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	154, // 74: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	155, // 75: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	156, // 76: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	141, // 77: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	157, // 78: ashlar.meta.v1.ChunkserverHeartbeatRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
+	158, // 79: ashlar.meta.v1.ChunkserverHeartbeatRequest.reserved_space:type_name -> ashlar.meta.v1.ReservedSpaceReport
+	43,  // 80: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	84,  // 81: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	83,  // 82: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	87,  // 83: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	86,  // 84: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	159, // 85: ashlar.meta.v1.ChunkserverHeartbeatReply.revocations:type_name -> ashlar.meta.v1.Revocations
+	160, // 86: ashlar.meta.v1.ChunkserverHeartbeatReply.reserved_space:type_name -> ashlar.meta.v1.ReservedSpaceOrder
+	91,  // 87: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	92,  // 88: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	94,  // 89: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	95,  // 90: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	96,  // 91: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	90,  // 92: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	88,  // 93: ashlar.meta.v1.Order.take_over:type_name -> ashlar.meta.v1.TakeOver
+	89,  // 94: ashlar.meta.v1.Order.confirm:type_name -> ashlar.meta.v1.ConfirmMembers
+	43,  // 95: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	93,  // 96: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 97: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	83,  // 98: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	154, // 99: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	161, // 100: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	103, // 101: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	102, // 102: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	153, // 103: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	100, // 104: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
+	101, // 105: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
+	105, // 106: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	68,  // 107: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	142, // 108: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
+	143, // 109: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	162, // 110: ashlar.meta.v1.ReportSessionsRequest.ended:type_name -> ashlar.meta.v1.EndedLogin
+	20,  // 111: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	6,   // 112: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	44,  // 113: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	86,  // 114: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	74,  // 115: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	163, // 116: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	111, // 117: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	110, // 118: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
+	116, // 119: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	116, // 120: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	116, // 121: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	9,   // 122: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	10,  // 123: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	13,  // 124: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	14,  // 125: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	17,  // 126: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	19,  // 127: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	16,  // 128: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	164, // 129: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	165, // 130: ashlar.meta.v1.Admin.ReserveVolume:input_type -> ashlar.meta.v1.ReserveVolumeRequest
+	166, // 131: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	15,  // 132: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	167, // 133: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
+	168, // 134: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
+	169, // 135: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	170, // 136: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	171, // 137: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	172, // 138: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	173, // 139: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	174, // 140: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	175, // 141: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	176, // 142: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	177, // 143: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	178, // 144: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	179, // 145: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
+	180, // 146: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	181, // 147: ashlar.meta.v1.Admin.CloneVolumes:input_type -> ashlar.meta.v1.CloneVolumesRequest
+	182, // 148: ashlar.meta.v1.Admin.RollbackVolumes:input_type -> ashlar.meta.v1.RollbackVolumesRequest
+	183, // 149: ashlar.meta.v1.Admin.ScanLuns:input_type -> ashlar.meta.v1.ScanLunsRequest
+	184, // 150: ashlar.meta.v1.Admin.CreateFromLuns:input_type -> ashlar.meta.v1.CreateFromLunsRequest
+	185, // 151: ashlar.meta.v1.Admin.ReleaseLuns:input_type -> ashlar.meta.v1.ReleaseLunsRequest
+	186, // 152: ashlar.meta.v1.Admin.ChangeFill:input_type -> ashlar.meta.v1.ChangeFillRequest
+	9,   // 153: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	187, // 154: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	188, // 155: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	189, // 156: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	190, // 157: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	191, // 158: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	192, // 159: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	193, // 160: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	194, // 161: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	195, // 162: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	196, // 163: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	197, // 164: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	198, // 165: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	199, // 166: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	200, // 167: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	201, // 168: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	202, // 169: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	203, // 170: ashlar.meta.v1.Admin.ListOrphanedBackups:input_type -> ashlar.meta.v1.ListOrphanedBackupsRequest
+	204, // 171: ashlar.meta.v1.Admin.DeleteOrphanedBackups:input_type -> ashlar.meta.v1.DeleteOrphanedBackupsRequest
+	205, // 172: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	206, // 173: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	207, // 174: ashlar.meta.v1.Admin.RestoreLive:input_type -> ashlar.meta.v1.RestoreLiveRequest
+	208, // 175: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	209, // 176: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	210, // 177: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	211, // 178: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	212, // 179: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	213, // 180: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	214, // 181: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	215, // 182: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	24,  // 183: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	25,  // 184: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	27,  // 185: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	28,  // 186: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	30,  // 187: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	31,  // 188: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
+	32,  // 189: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	33,  // 190: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	34,  // 191: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
+	36,  // 192: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
+	38,  // 193: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	39,  // 194: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	66,  // 195: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	70,  // 196: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	216, // 197: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	217, // 198: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	218, // 199: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	219, // 200: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	220, // 201: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
+	221, // 202: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	222, // 203: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	223, // 204: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	224, // 205: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	225, // 206: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	226, // 207: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	227, // 208: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	228, // 209: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	229, // 210: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	48,  // 211: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	50,  // 212: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	53,  // 213: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	230, // 214: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
+	231, // 215: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
+	232, // 216: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
+	54,  // 217: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	233, // 218: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	234, // 219: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	56,  // 220: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	58,  // 221: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	235, // 222: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	236, // 223: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	237, // 224: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	238, // 225: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	239, // 226: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	62,  // 227: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	64,  // 228: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	65,  // 229: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	60,  // 230: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	75,  // 231: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	76,  // 232: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	76,  // 233: ashlar.meta.v1.Admin.FinishOfflineUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	240, // 234: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	241, // 235: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	242, // 236: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	243, // 237: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	244, // 238: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	245, // 239: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	117, // 240: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	119, // 241: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	79,  // 242: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	81,  // 243: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	97,  // 244: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	97,  // 245: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	99,  // 246: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	106, // 247: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	246, // 248: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	108, // 249: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	112, // 250: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	114, // 251: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	247, // 252: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	248, // 253: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	249, // 254: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	250, // 255: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	121, // 256: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	251, // 257: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	252, // 258: ashlar.meta.v1.Node.ReportFills:input_type -> ashlar.meta.v1.ReportFillsRequest
+	253, // 259: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	254, // 260: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	255, // 261: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	256, // 262: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 263: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	12,  // 264: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 265: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 266: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	18,  // 267: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 268: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 269: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 270: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 271: ashlar.meta.v1.Admin.ReserveVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 272: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 273: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	135, // 274: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	257, // 275: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	258, // 276: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	259, // 277: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	260, // 278: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	261, // 279: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	262, // 280: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	262, // 281: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	263, // 282: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	264, // 283: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 284: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 285: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	265, // 286: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 287: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 288: ashlar.meta.v1.Admin.CloneVolumes:output_type -> ashlar.meta.v1.ChangedVolumes
+	11,  // 289: ashlar.meta.v1.Admin.RollbackVolumes:output_type -> ashlar.meta.v1.ChangedVolumes
+	266, // 290: ashlar.meta.v1.Admin.ScanLuns:output_type -> ashlar.meta.v1.ScanLunsReply
+	11,  // 291: ashlar.meta.v1.Admin.CreateFromLuns:output_type -> ashlar.meta.v1.ChangedVolumes
+	266, // 292: ashlar.meta.v1.Admin.ReleaseLuns:output_type -> ashlar.meta.v1.ScanLunsReply
+	6,   // 293: ashlar.meta.v1.Admin.ChangeFill:output_type -> ashlar.meta.v1.Volume
+	6,   // 294: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	267, // 295: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 296: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	268, // 297: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	269, // 298: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	269, // 299: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	270, // 300: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	271, // 301: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	272, // 302: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	273, // 303: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	274, // 304: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	274, // 305: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	274, // 306: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	275, // 307: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	276, // 308: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	274, // 309: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	274, // 310: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	277, // 311: ashlar.meta.v1.Admin.ListOrphanedBackups:output_type -> ashlar.meta.v1.ListOrphanedBackupsReply
+	274, // 312: ashlar.meta.v1.Admin.DeleteOrphanedBackups:output_type -> ashlar.meta.v1.Job
+	274, // 313: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	274, // 314: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	11,  // 315: ashlar.meta.v1.Admin.RestoreLive:output_type -> ashlar.meta.v1.ChangedVolumes
+	278, // 316: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	279, // 317: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	280, // 318: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	281, // 319: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	282, // 320: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	283, // 321: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	284, // 322: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	285, // 323: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	20,  // 324: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	26,  // 325: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	20,  // 326: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	29,  // 327: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	20,  // 328: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	20,  // 329: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	20,  // 330: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	20,  // 331: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	20,  // 332: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	37,  // 333: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	20,  // 334: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	20,  // 335: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	67,  // 336: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	71,  // 337: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	286, // 338: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	287, // 339: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	288, // 340: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	289, // 341: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	290, // 342: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
+	291, // 343: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	292, // 344: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	293, // 345: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	294, // 346: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	295, // 347: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	296, // 348: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	296, // 349: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	296, // 350: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	297, // 351: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	49,  // 352: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	51,  // 353: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	40,  // 354: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	298, // 355: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
+	299, // 356: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
+	300, // 357: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
+	55,  // 358: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	301, // 359: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	301, // 360: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	57,  // 361: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	59,  // 362: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	302, // 363: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	303, // 364: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	304, // 365: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	305, // 366: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	306, // 367: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	63,  // 368: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	44,  // 369: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	44,  // 370: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	61,  // 371: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	77,  // 372: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	77,  // 373: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	77,  // 374: ashlar.meta.v1.Admin.FinishOfflineUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	307, // 375: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	150, // 376: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	150, // 377: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	150, // 378: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	150, // 379: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	308, // 380: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	118, // 381: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	120, // 382: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	80,  // 383: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	85,  // 384: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	98,  // 385: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	98,  // 386: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	104, // 387: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	107, // 388: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	309, // 389: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	109, // 390: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	113, // 391: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	115, // 392: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	310, // 393: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	163, // 394: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	311, // 395: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	312, // 396: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	122, // 397: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	313, // 398: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	314, // 399: ashlar.meta.v1.Node.ReportFills:output_type -> ashlar.meta.v1.ReportFillsReply
+	315, // 400: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	316, // 401: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	317, // 402: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	318, // 403: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	263, // [263:404] is the sub-list for method output_type
+	122, // [122:263] is the sub-list for method input_type
+	122, // [122:122] is the sub-list for extension type_name
+	122, // [122:122] is the sub-list for extension extendee
+	0,   // [0:122] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }

@@ -692,7 +692,9 @@ type Scrubbing struct {
 	BeganUnixMs int64  `protobuf:"varint,3,opt,name=began_unix_ms,json=beganUnixMs,proto3" json:"began_unix_ms,omitempty"`
 	DoneBytes   uint64 `protobuf:"varint,4,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
 	// damaged lists the blocks that unrepairable counts.
-	Damaged       []*DamagedBlock `protobuf:"bytes,5,rep,name=damaged,proto3" json:"damaged,omitempty"`
+	Damaged []*DamagedBlock `protobuf:"bytes,5,rep,name=damaged,proto3" json:"damaged,omitempty"`
+	// repaired counts the damaged blocks that were repaired since the chunkserver started.
+	Repaired      uint64 `protobuf:"varint,6,opt,name=repaired,proto3" json:"repaired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -760,6 +762,13 @@ func (x *Scrubbing) GetDamaged() []*DamagedBlock {
 		return x.Damaged
 	}
 	return nil
+}
+
+func (x *Scrubbing) GetRepaired() uint64 {
+	if x != nil {
+		return x.Repaired
+	}
+	return 0
 }
 
 // DamagedBlock is a block of 4096 bytes in a chunk of a volume.
@@ -1966,7 +1975,7 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\vchunkserver\x18\x01 \x01(\x04R\vchunkserver\x12\x15\n" +
 	"\x06for_ms\x18\x02 \x01(\x04R\x05forMs\x12\x14\n" +
 	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x18\n" +
-	"\arelayed\x18\x04 \x01(\bR\arelayed\"\xca\x01\n" +
+	"\arelayed\x18\x04 \x01(\bR\arelayed\"\xe6\x01\n" +
 	"\tScrubbing\x12\"\n" +
 	"\funrepairable\x18\x01 \x01(\x04R\funrepairable\x12\x1e\n" +
 	"\n" +
@@ -1975,7 +1984,8 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\rbegan_unix_ms\x18\x03 \x01(\x03R\vbeganUnixMs\x12\x1d\n" +
 	"\n" +
 	"done_bytes\x18\x04 \x01(\x04R\tdoneBytes\x126\n" +
-	"\adamaged\x18\x05 \x03(\v2\x1c.ashlar.meta.v1.DamagedBlockR\adamaged\"{\n" +
+	"\adamaged\x18\x05 \x03(\v2\x1c.ashlar.meta.v1.DamagedBlockR\adamaged\x12\x1a\n" +
+	"\brepaired\x18\x06 \x01(\x04R\brepaired\"{\n" +
 	"\fDamagedBlock\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\rR\x05chunk\x12\x14\n" +
