@@ -256,6 +256,23 @@ func TestSlow(t *testing.T) {
 	})
 }
 
+func (*fake) ShowAwaited(context.Context, *metav1.ShowAwaitedRequest) (*metav1.ShowAwaitedReply, error) {
+	return &metav1.ShowAwaitedReply{Awaited: "repository offsite"}, nil
+}
+
+// TestTimeoutNamesCause: a call that waits for something else does not blame the metaserver, even before the first probe.
+func TestTimeoutNamesCause(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		c := client(t, Options{AttemptTimeout: time.Minute}, serve(t))
+		ctx, cancel := context.WithTimeout(t.Context(), slowDelete-100*time.Millisecond)
+		defer cancel()
+		_, err := c.Admin().DeleteVolume(ctx, &metav1.DeleteVolumeRequest{})
+		if e, ok := errors.AsType[*UnfinishedError](err); !ok || e.Awaited != "repository offsite" {
+			t.Errorf("after the deadline: %v", err)
+		}
+	})
+}
+
 // TestProbesHaveTheCallsToken: the console adds its visitor's token to each call, and a closed cluster refuses a probe
 // without one.
 func TestProbesHaveTheCallsToken(t *testing.T) {

@@ -51,6 +51,9 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 	request := newRequestID()
 	a := pendingCall{c: f.c, request: request, said: map[string]string{}}
 	defer awaited.On(ctx, a.text)()
+	if deadline, bounded := ctx.Deadline(); bounded && f.timeout > 0 && time.Until(deadline) > 2*lastLookBefore {
+		defer during(bare, time.Until(deadline)-lastLookBefore, a.look)()
+	}
 	ctx = outgoing(ctx, request)
 	begin := time.Now()
 	var failed attempts
@@ -75,7 +78,7 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 		case !retryable(err):
 			return err
 		case ctx.Err() != nil:
-			return cmp.Or(f.c.unfinished(addr, begin, err), expired(ctx, cmp.Or(failed.addr, addr), time.Since(begin), cmp.Or(failed.err, err)))
+			return cmp.Or(a.unfinished(addr, begin, err), expired(ctx, cmp.Or(failed.addr, addr), time.Since(begin), cmp.Or(failed.err, err)))
 		}
 		failed.record(addr, err)
 
@@ -83,7 +86,7 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 		waitedOut := code == codes.DeadlineExceeded && waits(args)
 		redirected := !waitedOut && f.c.redirect(addr, err)
 		if pause := failed.nextPause(redirected); pause > 0 && sleep(ctx, pause) != nil {
-			return cmp.Or(f.c.unfinished(addr, begin, err), expired(ctx, failed.addr, time.Since(begin), failed.err))
+			return cmp.Or(a.unfinished(addr, begin, err), expired(ctx, failed.addr, time.Since(begin), failed.err))
 		}
 	}
 }
@@ -242,11 +245,17 @@ func expired(ctx context.Context, addr string, after time.Duration, last error) 
 type UnfinishedError struct {
 	Address string
 	After   time.Duration
+	// Awaited is what the metaserver was waiting for, such as "repository offsite". It is empty if that is unknown.
+	Awaited string
 }
 
 func (e *UnfinishedError) Error() string {
-	return fmt.Sprintf("the metaserver at %s is active, but has not finished the request within %v; a change may still take effect",
-		e.Address, e.After.Round(10*time.Millisecond))
+	because := ""
+	if e.Awaited != "" {
+		because = ", because it is waiting for " + e.Awaited
+	}
+	return fmt.Sprintf("the metaserver at %s is active, but has not finished the request within %v%s; a change may still take effect",
+		e.Address, e.After.Round(10*time.Millisecond), because)
 }
 
 // GRPCStatus lets package status read the error.
@@ -256,11 +265,14 @@ func (e *UnfinishedError) GRPCStatus() *status.Status {
 
 // unfinished returns an UnfinishedError if the last attempt of a call has timed out with err, although the metaserver at
 // addr has recently responded as the active one. Otherwise it returns nil.
-func (c *Client) unfinished(addr string, began time.Time, err error) error {
-	if status.Code(err) != codes.DeadlineExceeded || !c.activeSince(addr, began) || !c.activeSince(addr, time.Now().Add(-c.attempt)) {
+func (a *pendingCall) unfinished(addr string, began time.Time, err error) error {
+	c := a.c
+	what := a.lastAwaited()
+	active := what != "" || c.activeSince(addr, began) && c.activeSince(addr, time.Now().Add(-c.attempt))
+	if status.Code(err) != codes.DeadlineExceeded || !active {
 		return nil
 	}
-	return &UnfinishedError{Address: addr, After: time.Since(began)}
+	return &UnfinishedError{Address: addr, After: time.Since(began), Awaited: what}
 }
 
 // outgoing adds the metadata of every call.

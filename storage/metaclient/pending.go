@@ -18,6 +18,9 @@ import (
 // awaitedTimeout bounds the ShowAwaited call to a metaserver.
 const awaitedTimeout = 400 * time.Millisecond
 
+// lastLookBefore is how long before its deadline a call asks what it is waiting for. Afterwards the metaserver no longer knows.
+const lastLookBefore = awaitedTimeout + 100*time.Millisecond
+
 // pendingCall is a call in progress. It reports what the call is waiting for.
 type pendingCall struct {
 	c       *Client
@@ -26,6 +29,8 @@ type pendingCall struct {
 	mu sync.Mutex
 	// said holds the failure reason of each metaserver that did not respond, by address.
 	said map[string]string
+	// awaited is the result of look.
+	awaited string
 }
 
 // answered records the result of an attempt.
@@ -38,9 +43,8 @@ func (a *pendingCall) answered(addr string, err error) {
 	a.said[addr] = reason(err)
 }
 
-// text describes what the call is waiting for, according to the current metaserver. If that one does not respond, it
-// lists the metaservers with their failure reasons.
-func (a *pendingCall) text(ctx context.Context) string {
+// ask asks the current metaserver what the call is waiting for.
+func (a *pendingCall) ask(ctx context.Context) (addr, what string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, awaitedTimeout)
 	defer cancel()
 	r := &metav1.ShowAwaitedReply{}
@@ -48,9 +52,30 @@ func (a *pendingCall) text(ctx context.Context) string {
 	if err == nil {
 		err = conn.Invoke(outgoing(ctx, newRequestID()), metav1.Admin_ShowAwaited_FullMethodName, &metav1.ShowAwaitedRequest{Request: a.request}, r)
 	}
+	return addr, r.GetAwaited(), err
+}
+
+// look notes what the call is waiting for, for its error.
+func (a *pendingCall) look(ctx context.Context) {
+	_, what, _ := a.ask(ctx) // the call's own error says if the metaserver does not respond
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.awaited = what
+}
+
+func (a *pendingCall) lastAwaited() string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.awaited
+}
+
+// text describes what the call is waiting for, according to the current metaserver. If that one does not respond, it
+// lists the metaservers with their failure reasons.
+func (a *pendingCall) text(ctx context.Context) string {
+	addr, what, err := a.ask(ctx)
 	switch {
-	case err == nil && r.GetAwaited() != "":
-		return r.GetAwaited() + " to answer"
+	case err == nil && what != "":
+		return what + " to answer"
 	case err == nil:
 		return "the metaserver at " + addr + " to answer"
 	}
