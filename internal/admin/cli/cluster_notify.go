@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -122,8 +123,9 @@ func notifyTest() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-The active metaserver sends the message, and waits up to 10 s for the receiver.
-The exit status is 1 if a message was not delivered.`
+The active metaserver sends the message, and waits up to 30 s for the receiver,
+as for any other. The exit status is 1 if a message was not delivered.`
+	setDefaultTimeout(c, time.Minute)
 	c.Example = "  ashlar cluster notify test\n  ashlar cluster notify test ops"
 	return c
 }

@@ -23,8 +23,8 @@ const channelTable, outboxTable = "channel", "outbox"
 
 const channelsMax = 16
 
-// Timeouts of one attempt. An administrator waits for a test, and mail servers may pause on purpose.
-const testTimeout, sendTimeout = 10 * time.Second, 30 * time.Second
+// sendTimeout bounds one attempt, also that of a test. Mail servers may pause on purpose.
+const sendTimeout = 30 * time.Second
 
 // Store is the part of a metastore.Store that a Notifier uses.
 type Store interface {

@@ -359,7 +359,7 @@ func TestHangingReceiver(t *testing.T) {
 			failure, _ = w.n.Test(ctx, "slow", "request", func(context.Context) error { return nil })
 			cancel()
 		}
-		if failure == "" || w.attempts["slow"] != 1 || time.Since(began) != testTimeout {
+		if failure == "" || w.attempts["slow"] != 1 || time.Since(began) != sendTimeout {
 			t.Fatalf("%q after %d attempts", failure, w.attempts["slow"])
 		}
 		w.pass(40*time.Second, "disk-slow 1")

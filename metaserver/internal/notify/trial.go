@@ -40,7 +40,7 @@ func (n *Notifier) Test(ctx context.Context, name, request string, admit func(co
 
 // try delivers a test message. After a success, a message that has failed is retried at once.
 func (s *sender) try(ctx context.Context, t *trial) {
-	err := s.deliver(ctx, newMessage(kindTest, s.n.o.Cluster, s.n.view.Load().console), min(testTimeout, s.n.timeout))
+	err := s.deliver(ctx, newMessage(kindTest, s.n.o.Cluster, s.n.view.Load().console), s.n.timeout)
 	if ctx.Err() != nil { // the term is over, which also ends the calls that wait
 		return
 	}
