@@ -28,6 +28,8 @@ const (
 	salvageTable = "backupsalvage"
 	damageTable  = "backupdamage"
 	scrubTable   = "backupscrub"
+	// removedMarksTable has the id of a repository as its key.
+	removedMarksTable = "backupmarks"
 )
 
 // The kinds of jobs.
@@ -81,7 +83,8 @@ type Backups struct {
 		*sync.RWMutex                  // the Writer's
 		lists         map[string]*list // by repository
 		origins       map[layout.VolumeID]*origin
-		salvages      map[string]salvages // by family
+		salvages      map[string]salvages     // by family
+		removedMarks  map[string]removedMarks // by the id of the repository
 		// reads has the snapshots that backup jobs read, with the ids of these jobs.
 		reads map[layout.Base][]uint64
 		// starting counts the attempts of each call that may have taken a snapshot but have not started a job.
@@ -126,6 +129,7 @@ func Open(ctx context.Context, o Options) (*Backups, error) {
 	b.mu.reads = map[layout.Base][]uint64{}
 	b.mu.starting = map[string]*attempts{}
 	b.mu.salvages = map[string]salvages{}
+	b.mu.removedMarks = map[string]removedMarks{}
 	b.scans.last = map[string]*scan{}
 	b.scans.changed = map[string]time.Time{}
 	b.watch.probed = map[string]time.Time{}
@@ -185,6 +189,7 @@ func (b *Backups) Run(ctx context.Context) error {
 		b.countJobs()
 		b.startScans(ctx, &wg)
 		b.startProbes(ctx, &wg)
+		b.o.Jobs.Workers.CheckDirectories(ctx, &wg)
 		if err := b.work(ctx); err != nil {
 			return err
 		}

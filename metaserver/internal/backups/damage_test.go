@@ -11,6 +11,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
@@ -159,6 +160,40 @@ func TestPassMovesPastWhatKeepsFailing(t *testing.T) {
 		if len(r.assigned(others)) != 1 {
 			t.Errorf("the other volume was scrubbed %d times", len(r.assigned(others)))
 		}
+		r.wantDamaged()
+	})
+}
+
+// TestMarksOutlastRemoval: a damaged backup is still marked when its repository returns, until a scrub can read it.
+func TestMarksOutlastRemoval(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.backup("log")
+		id := idOf(r.backup("db"))
+		r.scrubsFind(id, id)
+		r.continueScrub(0)
+		r.continueScrub(2 * day)
+		r.continueScrub(30 * day)
+		r.wantDamaged(id)
+		must(r.cat.Trash.Delete(r.ctx, catalog.DeleteRequest{Name: "db", Now: true}))(t)
+		for range 2 {
+			r.settle()
+			r.must(r.e.Repositories.Remove(r.ctx, repo))
+			r.failover()
+			r.addRepository()
+			r.must(r.awaitScanned(r.ctx, repo))
+			r.wantDamaged(id)
+		}
+		r.ended(must(r.Verify(r.ctx, &metav1.BackupSelector{Id: id}, false, ""))(t), jobs.Done)
+		r.wantDamaged(id)
+
+		r.setHook(nil)
+		r.ended(must(r.Verify(r.ctx, &metav1.BackupSelector{Id: id}, true, ""))(t), jobs.Done)
+		r.wantDamaged()
+		r.must(r.e.Repositories.Remove(r.ctx, repo))
+		r.addRepository()
+		r.must(r.awaitScanned(r.ctx, repo))
 		r.wantDamaged()
 	})
 }

@@ -9,7 +9,7 @@
 //	copies.go                  recognize the backups that a copy of the cluster has made
 //	verify.go, prune.go        check and delete backups
 //	collect.go                 decide which prunes delete objects
-//	damage.go, scrub.go        mark damaged backups, upload their data again, and read all data regularly
+//	damage*.go, scrub.go       mark damaged backups, upload their data again, and read all data regularly
 //	schedule.go, retention.go  back up scheduled snapshots, and delete old backups
 //	defaults*.go, coverage.go  look up default schedules, and report the volumes without backups
 //	settings*.go               keep the settings of deleted volumes, and restore them
@@ -22,6 +22,7 @@
 //	table "backup"         key REPOSITORY/ID      a backup with all its volumes
 //	table "backupfamily"   key REPOSITORY/FAMILY  the state of a volume's backups in a repository
 //	table "backupdamage"   key REPOSITORY/FAMILY  the slices in which damage was found
+//	table "backupmarks"    key REPOSITORY ID      the marks of damage in a repository that was removed
 //	table "backupscrub"    key REPOSITORY         the position of the regular scrub
 //	table "backupscan"     key REPOSITORY         the last scan
 //	table "backuporigin"   key VOLUME             the backup from which a volume was restored or promoted
@@ -50,7 +51,7 @@
 //     For a day after a restore, no backup from before it is deleted, except on a new request.
 //  8. Whatever finds damage in a family, a scrub of those slices follows, and decides which backups are marked. It is
 //     repeated until it has seen each backup whose parent is marked, and after each regular pass. It clears the marks of
-//     the backups that it can read.
+//     the backups that it can read. The removal of a repository clears none.
 //  9. Retention deletes only scheduled backups that the rules of all their volumes allow to delete, and never the newest
 //     of a volume, or its newest undamaged one.
 //  10. A prune is told which backups are finished. One whose manifest vanishes stays among them, as incomplete, until it is

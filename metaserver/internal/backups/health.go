@@ -33,7 +33,7 @@ const (
 
 // Health lists the problems of backups and standbys. A problem that another one explains is left out.
 type Health struct {
-	// NoWorker says what needs a worker, if none is up. Workers are those that are down.
+	// NoWorker says what needs a worker, if none is up. Workers are all workers.
 	NoWorker string
 	Workers  []*metav1.Worker
 	// All lists are sorted.
@@ -104,6 +104,7 @@ func (b *Backups) Health() (h Health) {
 	}
 	standbys := b.standbys()
 	workers := b.o.Jobs.Workers.List()
+	h.Workers = workers
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	b.watch.Lock()
@@ -126,7 +127,7 @@ func (b *Backups) Health() (h Health) {
 	}
 	need := needsWorker(len(schedules) > 0, len(standbys) > 0, len(o.shown) > 0)
 	if o.held("no worker", need != "" && !slices.ContainsFunc(workers, (*metav1.Worker).GetUp), noWorkerAfter) {
-		h.NoWorker, h.Workers = need, workers
+		h.NoWorker = need
 	}
 	for _, r := range b.o.Jobs.Repositories.All() {
 		if p := o.damage(b.list(r.Name)); len(p.Backups) > 0 {

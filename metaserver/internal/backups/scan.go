@@ -363,7 +363,8 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 
 	for done := false; !done; {
 		err := b.update(ctx, func(x *metastore.Tx) error {
-			if b.mu.lists[l.repository] != l {
+			repository, err := b.o.Jobs.Repositories.Find(l.repository)
+			if err != nil || b.mu.lists[l.repository] != l {
 				return errRemoved
 			}
 
@@ -391,6 +392,9 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 				}
 				if next != nil {
 					next.FromCopy = old == nil && contested || old != nil && old.FromCopy
+					if old == nil {
+						b.mu.removedMarks[repository.ID].restore(next)
+					}
 					b.put(x, next)
 				}
 			}
@@ -402,6 +406,9 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 			done = len(ids) == 0
 			if done {
 				b.putScan(x, l)
+			}
+			if done && !partial {
+				b.forgetMarks(x, repository.ID)
 			}
 			return nil
 		})
@@ -577,6 +584,7 @@ func (b *Backups) removeRepository(x *metastore.Tx, r *jobs.Repository) error {
 		}
 		b.record(x, r.Name, "unpruned", events.Warning, "Repository %s was removed before %d deleted or failed backups were pruned. They remain in it.", r.Name, len(l.deleted))
 	}
+	b.keepMarks(x, r)
 	x.DeleteAll(backupTable, r.Name+"/")
 	x.DeleteAll(familyTable, r.Name+"/")
 	x.Delete(scanTable, r.Name)

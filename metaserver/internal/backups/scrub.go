@@ -57,6 +57,10 @@ func (b *Backups) loadScrubs(ctx context.Context) error {
 			b.listLocked(s.Repository).suspects[s.Family] = *s
 			return nil
 		}),
+		metastore.LoadAll(ctx, b.o.Store, removedMarksTable, func(id string, kept *removedMarks) error {
+			b.mu.removedMarks[id] = *kept
+			return nil
+		}),
 		metastore.LoadAll(ctx, b.o.Store, scrubTable, func(repository string, p *pass) error {
 			b.listLocked(repository).pass = *p
 			return nil

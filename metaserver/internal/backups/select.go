@@ -355,3 +355,18 @@ func (b *Backups) readForList(ctx context.Context, repositories []*jobs.Reposito
 	}
 	return entries, nil
 }
+
+// VolumesIn returns the names of the volumes in a listed backup. An empty repository means any. A nil Backups has none.
+func (b *Backups) VolumesIn(repository, id string) []string {
+	if b == nil {
+		return nil
+	}
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	for name, l := range b.mu.lists {
+		if r := l.backups[id]; r != nil && (repository == "" || repository == name) {
+			return r.volumes()
+		}
+	}
+	return nil
+}

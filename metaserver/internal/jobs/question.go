@@ -37,6 +37,8 @@ type question struct {
 	in    *repository
 	spec  *metav1.WorkSpec
 	asked time.Time
+	// only is the worker that has to answer, or empty for any. Such an answer says nothing about the repository.
+	only string
 	// waiters counts the callers of Ask. wanted is when its call last asked anything.
 	waiters int
 	wanted  time.Time
@@ -153,10 +155,15 @@ func (e *Engine) join(call string, in *repository, spec *metav1.WorkSpec) (*ques
 		i := slices.IndexFunc(e.mu.questions, func(q *question) bool { return q.answered })
 		e.mu.questions = slices.Delete(e.mu.questions, i, i+1)
 	}
+	return e.addQuestionLocked(call, in, spec), nil
+}
+
+// addQuestionLocked adds a question with one waiter.
+func (e *Engine) addQuestionLocked(call string, in *repository, spec *metav1.WorkSpec) *question {
 	q := &question{call: call, in: in, spec: spec, asked: e.o.Now(), waiters: 1, tried: map[string]bool{}, done: make(chan struct{})}
 	e.mu.questions = append(e.mu.questions, q)
 	e.wakeLocked()
-	return q, nil
+	return q
 }
 
 func (e *Engine) leave(q *question) {
@@ -203,6 +210,12 @@ func (e *Engine) nextQuestionLocked(w *worker, r *metav1.ClaimWorkRequest) *ques
 	for _, q := range e.mu.questions {
 		open := !q.answered && q.claim == nil
 		heldBack := q.call == "" && busy[q.in.Name]
+		if q.only != "" {
+			if r.GetOthers() && open && q.only == w.Name && !heldBack {
+				return q
+			}
+			continue
+		}
 		spared := e.Workers.sparedLocked(w, q.in, func(other string) bool { return q.tried[other] })
 		if r.GetOthers() && open && !spared && !q.tried[w.Name] && !heldBack && !e.Workers.replaceableLocked(w, q.in, q.tried) {
 			return q
@@ -225,7 +238,7 @@ func (e *Engine) answerLocked(q *question, result *metav1.WorkResult, err error)
 func (e *Engine) finishQuestionLocked(c *claim, result *metav1.WorkResult, f *metav1.WorkFailure) {
 	q := c.question
 	if f == nil {
-		if e.Repositories.all[q.in.Name] == q.in {
+		if e.Repositories.all[q.in.Name] == q.in && q.only == "" {
 			e.Repositories.reachedLocked(q.in.Name, writes(q.spec))
 		}
 		e.answerLocked(q, result, nil)
@@ -243,7 +256,7 @@ func (e *Engine) finishQuestionLocked(c *claim, result *metav1.WorkResult, f *me
 	default:
 		q.last, q.failures = f, questionFailuresMax
 	}
-	if q.failures >= questionFailuresMax || e.Workers.allUpLocked(q.tried) {
+	if q.only != "" || q.failures >= questionFailuresMax || e.Workers.allUpLocked(q.tried) {
 		e.refuseLocked(q, q.last)
 	}
 }
@@ -252,7 +265,7 @@ func (e *Engine) finishQuestionLocked(c *claim, result *metav1.WorkResult, f *me
 func (e *Engine) refuseLocked(q *question, f *metav1.WorkFailure) {
 	renews := q.spec.GetOwner().GetCreate() != nil
 	tolerated := renews && f.GetFull()
-	if e.Repositories.all[q.in.Name] == q.in && !concernsPart(f.GetKind()) && !tolerated {
+	if e.Repositories.all[q.in.Name] == q.in && q.only == "" && !concernsPart(f.GetKind()) && !tolerated {
 		e.Repositories.failedLocked(q.in.Name, writes(q.spec) || renews, f.GetText())
 	}
 	e.answerLocked(q, nil, newFailure(f))

@@ -59,6 +59,8 @@ type worker struct {
 	onWitness bool
 	// overdue has the age of the oldest call of each directory in which one is overdue, by URL.
 	overdue map[string]time.Duration
+	// looks says whether it finds each directory, by URL.
+	looks map[string]*look
 }
 
 func (w *worker) stoppedRun(run uint64) bool { return w.stopped != nil && *w.stopped == run }
@@ -134,6 +136,7 @@ func (ws *Workers) heardLocked(id *metav1.WorkerIdentity, machine string, onWitn
 	if !slices.Contains(w.runs, id.GetRun()) {
 		w.runs = append(w.runs[max(len(w.runs)+1-runsMax, 0):], id.GetRun())
 		w.overdue = nil
+		w.looks = nil
 		e.o.Log.Info("worker is up", zap.String("worker", name))
 		for _, c := range e.mu.claims {
 			if c.Worker == name {
@@ -245,7 +248,7 @@ func (ws *Workers) List() []*metav1.Worker {
 		slices.Sort(jobs[w.Name])
 		out = append(out, &metav1.Worker{
 			Name: w.Name, Machine: w.Machine, Address: w.Address, Version: w.Version, Up: ws.upLocked(w), Jobs: slices.Compact(jobs[w.Name]),
-			Stalled: ws.stalledLocked(w),
+			Stalled: ws.stalledLocked(w), Missing: ws.missingLocked(w),
 		})
 	}
 	return out
