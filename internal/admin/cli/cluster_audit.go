@@ -20,7 +20,7 @@ type auditEntryOut struct {
 	Caller     string `json:"caller"`
 	Address    string `json:"address"`
 	Call       string `json:"call"`
-	// Request is the request as JSON text, truncated if it is long.
+	// Request is the request as JSON text, with all names and without secrets.
 	Request string `json:"request"`
 }
 

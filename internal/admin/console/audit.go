@@ -13,12 +13,8 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
-const (
-	// auditBatch is the number of entries per call in a search by volume, and auditCallsMax the number of calls per page.
-	auditBatch, auditCallsMax = 1000, 5
-	// auditFieldsMax limits the values shown for one entry.
-	auditFieldsMax = 80
-)
+// auditBatch is the number of entries per call in a search by volume, and auditCallsMax the number of calls per page.
+const auditBatch, auditCallsMax = 1000, 5
 
 // auditEntry is an entry of the audit log in words.
 type auditEntry struct {
@@ -135,7 +131,8 @@ func (known auditVolumes) field(call, name, value string) auditField {
 		name = "clone"
 	case name == "iqn":
 		name = "target"
-	case name == "initiator", name == "initiator_name", name == "hosts_initiator", name == "hosts_name", name == "expected_initiators":
+	case name == "initiator", name == "initiator_name", name == "hosts_initiator", name == "hosts_name", name == "host_names",
+		name == "expected_initiators":
 		name = "host"
 	case value == "true":
 		value = "yes"
@@ -169,14 +166,21 @@ func (e auditEntry) concerns(volume string) bool {
 // compact drops repeated fields, and joins the values of a list.
 func (e auditEntry) compact() auditEntry {
 	var out []auditField
-	for _, f := range e.Fields[:min(len(e.Fields), auditFieldsMax)] {
+	var values [][]string
+	seen := map[auditField]bool{}
+	for _, f := range e.Fields {
 		switch last := len(out) - 1; {
-		case slices.Contains(out, f):
+		case seen[f]:
 		case last >= 0 && out[last].Name == f.Name && f.UnixMs == 0 && out[last].UnixMs == 0:
-			out[last].Value += ", " + f.Value
+			values[last] = append(values[last], f.Value)
 		default:
 			out = append(out, f)
+			values = append(values, []string{f.Value})
 		}
+		seen[f] = true
+	}
+	for i := range out {
+		out[i].Value = strings.Join(values[i], ", ")
 	}
 	e.Fields = out
 	return e

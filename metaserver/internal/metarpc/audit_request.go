@@ -21,9 +21,10 @@ import (
 const (
 	// A longer string keeps textHead bytes of its start and textTail of its end. Every valid name fits.
 	textHead, textTail = 192, 64
-	// textsMax bounds the distinct strings of a list. Only DeleteOrphanedBackups acts on more, and logs each volume.
-	textsMax = 64
-	// elementsMax bounds other lists: the ranges of an export, the pieces of an import.
+	// namesMax bounds the distinct elements of a list. It is the size of the longest one that a call acts on, an access list.
+	// Only DeleteOrphanedBackups acts on more, and logs each volume.
+	namesMax = 4096
+	// elementsMax bounds the lists of messages without names: the ranges of an export, the pieces of an import.
 	elementsMax = 2
 )
 
@@ -109,34 +110,56 @@ func hasCredentials(url string) bool {
 // shorten applies the limits of the audit log to each field of a message. Labels are bounded before an entry is stored.
 func shorten(m protoreflect.Message) {
 	for f, v := range m.Range {
-		text := f.Kind() == protoreflect.StringKind
 		switch {
 		case f.IsMap():
-		case text && f.IsList():
-			shortenTexts(v.List())
-		case text:
-			m.Set(f, protoreflect.ValueOfString(shortText(v.String())))
 		case f.IsList():
-			v.List().Truncate(min(v.List().Len(), elementsMax))
-			for n := 0; f.Message() != nil && n < v.List().Len(); n++ {
-				shorten(v.List().Get(n).Message())
-			}
-		case f.Message() != nil:
-			shorten(v.Message())
+			shortenList(f, v.List())
+		default:
+			m.Set(f, shortValue(f, v))
 		}
 	}
 }
 
-// shortenTexts drops duplicates before it truncates a list, because a call may ignore them.
-func shortenTexts(list protoreflect.List) {
+// shortValue shortens a field that is not a list, or an element of one. It modifies a message.
+func shortValue(f protoreflect.FieldDescriptor, v protoreflect.Value) protoreflect.Value {
+	if f.Kind() == protoreflect.StringKind {
+		return protoreflect.ValueOfString(shortText(v.String()))
+	}
+	if f.Message() != nil {
+		shorten(v.Message())
+	}
+	return v
+}
+
+// shortenList drops duplicates before it truncates a list, because a call may ignore them.
+func shortenList(f protoreflect.FieldDescriptor, list protoreflect.List) {
+	if f.Message() != nil && !hasText(f.Message()) {
+		list.Truncate(min(list.Len(), elementsMax))
+		return
+	}
 	seen := map[string]bool{}
-	for n := 0; n < list.Len() && len(seen) < textsMax; n++ {
-		if text := shortText(list.Get(n).String()); !seen[text] {
-			list.Set(len(seen), protoreflect.ValueOfString(text))
-			seen[text] = true
+	for n := 0; n < list.Len() && len(seen) < namesMax; n++ {
+		v := shortValue(f, list.Get(n))
+		key := v.String()
+		if f.Message() != nil {
+			key = string(marshalRequest(v.Message().Interface()))
+		}
+		if !seen[key] {
+			list.Set(len(seen), v)
+			seen[key] = true
 		}
 	}
 	list.Truncate(len(seen))
+}
+
+// hasText reports whether a type of message has a string field.
+func hasText(m protoreflect.MessageDescriptor) bool {
+	for n := range m.Fields().Len() {
+		if m.Fields().Get(n).Kind() == protoreflect.StringKind {
+			return true
+		}
+	}
+	return false
 }
 
 // shortText keeps the end of a long string too, because a number can be padded with zeros.

@@ -1,7 +1,9 @@
 package metarpc
 
 import (
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -31,5 +33,28 @@ func TestDigestOfSecrets(t *testing.T) {
 	}
 	if digest("one", nil) != digest("two", nil) || digest("one", []byte("a")) == digest("one", []byte("b")) {
 		t.Error("a password enters the digest without the key")
+	}
+}
+
+// TestEntryHasEveryName: long lists are complete, and repeated elements cannot push a name out.
+func TestEntryHasEveryName(t *testing.T) {
+	hosts := &metav1.AllowHostsRequest{Hosts: slices.Repeat([]*metav1.Host{{Name: "padding"}}, 2*namesMax)}
+	volumes := &metav1.MapVolumesRequest{}
+	clones := &metav1.CloneVolumesRequest{}
+	var names []string
+	for n := range 255 {
+		name := fmt.Sprint("name", n)
+		names = append(names, name)
+		hosts.Hosts = append(hosts.Hosts, &metav1.Host{Name: name})
+		volumes.Volumes = append(volumes.Volumes, name)
+		clones.Clones = append(clones.Clones, &metav1.CloneVolumeRequest{Volume: name})
+	}
+	for _, request := range []proto.Message{hosts, volumes, clones} {
+		text := requestText(request)
+		for _, name := range names {
+			if !strings.Contains(text, strconv.Quote(name)) {
+				t.Fatalf("the entry of %T lacks %s", request, name)
+			}
+		}
 	}
 }

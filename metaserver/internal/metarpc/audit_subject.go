@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// nameSubject adds names to the audit entry of a request that has only ids. An id means nothing to a reader once
+// nameSubject adds names to the audit entry of a request that has only ids or numbers. An id means nothing to a reader once
 // its volume is gone.
 func (t *activeTerm) nameSubject(ctx context.Context, request any) {
 	e := metastore.EntryOf(ctx)
@@ -27,10 +27,18 @@ func (t *activeTerm) nameSubject(ctx context.Context, request any) {
 		if e != nil {
 			addField(e, "volume_name", t.volumeName(r.GetVolumeId()))
 		}
-	case *metav1.CloneVolumesRequest: // the entry has only the first elements of a list
-		addField(e, "volume_names", firstNames(r.GetClones()))
-	case *metav1.RollbackVolumesRequest:
-		addField(e, "volume_names", firstNames(r.GetVolumes()))
+	case *metav1.UnmapLUNRequest:
+		addField(e, "volume_name", t.mappedVolume(r.GetIqn(), r.GetLun()))
+	case *metav1.DeleteTargetRequest:
+		t.nameTargetContent(e, r.GetIqn())
+	case *metav1.UnbindVolumeRequest:
+		if r.GetHost() == "" {
+			addField(e, "host_names", t.boundHosts(r.GetVolume(), r.GetNumber()))
+		}
+	case *metav1.CancelJobRequest:
+		addField(e, "volume_names", t.jobVolumes(r.GetId()))
+	case *metav1.DeleteBackupRequest:
+		addField(e, "volume_names", t.VolumeBackups.VolumesIn(r.GetBackup().GetRepository(), r.GetBackup().GetId()))
 	case *metav1.DeleteVolumeRequest:
 		addField(e, "volume_name", t.deletedName(r.GetDeleted()))
 	case *metav1.UndeleteVolumeRequest:
@@ -38,12 +46,61 @@ func (t *activeTerm) nameSubject(ctx context.Context, request any) {
 	}
 }
 
-// firstNames returns the names in a list, as far as the audit log takes them.
-func firstNames[T interface{ GetName() string }](list []T) (names []string) {
-	for _, item := range list[:min(len(list), textsMax)] {
-		names = append(names, shortText(item.GetName()))
+// mappedVolume returns the name of the volume at a LUN of a target, or "".
+func (t *activeTerm) mappedVolume(target string, lun uint32) string {
+	if record := t.Catalog.Targets.Find(target); record != nil {
+		for _, l := range record.LUNs {
+			if l.LUN == lun {
+				return t.volumeName(uint64(l.Volume))
+			}
+		}
 	}
-	return names
+	return ""
+}
+
+// nameTargetContent adds the volumes and the hosts of a target.
+func (t *activeTerm) nameTargetContent(e *metastore.Entry, target string) {
+	record := t.Catalog.Targets.Find(target)
+	if record == nil {
+		return
+	}
+	var volumes, hosts []string
+	for _, l := range record.LUNs {
+		volumes = append(volumes, t.volumeName(uint64(l.Volume)))
+	}
+	for _, g := range record.Grants {
+		hosts = append(hosts, record.HostOf(g.Name))
+	}
+	addField(e, "volume_names", volumes)
+	addField(e, "host_names", hosts)
+}
+
+// boundHosts returns the hosts of a volume's binding with a number, or of all its bindings if that is 0.
+func (t *activeTerm) boundHosts(volume string, number uint64) (hosts []string) {
+	v, err := t.Catalog.Volumes.Find(volume)
+	if err != nil {
+		return nil
+	}
+	if record := t.Catalog.Targets.Find(v.BindingTarget()); record != nil {
+		for _, g := range record.Grants {
+			if number == 0 || g.Binding.Number == number {
+				hosts = append(hosts, g.Host())
+			}
+		}
+	}
+	return hosts
+}
+
+func (t *activeTerm) jobVolumes(id uint64) (names []string) {
+	if t.Jobs == nil {
+		return nil
+	}
+	for _, j := range t.Jobs.List(false) {
+		if j.GetId() == id {
+			return j.GetVolumes()
+		}
+	}
+	return nil
 }
 
 // nameDesignators adds the names of the volumes that a request refers to as naa:HEX.
@@ -57,7 +114,7 @@ func (t *activeTerm) nameDesignators(e *metastore.Entry, request any) {
 	case interface{ GetName() string }:
 		references = []string{r.GetName()}
 	}
-	for _, reference := range references[:min(len(references), textsMax)] {
+	for _, reference := range references[:min(len(references), namesMax)] {
 		if v, err := t.Catalog.Volumes.Find(reference); err == nil && v.Name != reference {
 			names = append(names, v.Name)
 		}
@@ -69,9 +126,9 @@ func (t *activeTerm) nameDesignators(e *metastore.Entry, request any) {
 	}
 }
 
-// addField appends a field to the JSON object in an entry, unless the value is empty.
+// addField appends a field to the JSON object in an entry, unless the entry is nil or the value is empty.
 func addField[T string | []string](e *metastore.Entry, name string, value T) {
-	if len(value) == 0 {
+	if e == nil || len(value) == 0 {
 		return
 	}
 	text, _ := json.Marshal(value) // strings can always be encoded
