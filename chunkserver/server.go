@@ -202,6 +202,7 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		LacksCertificate: s.lacksCertificate, Metaservers: p.meta.Reported, Reserved: p.reserved,
 		Links:         func() map[layout.ChunkserverID]*stream.Break { return p.net.Links() },
 		Scrub:         func() scrub.State { return p.scrub.State() },
+		Repaired:      func() int64 { return p.scrub.Counters().Repaired.Load() },
 		Confirmed:     func() { p.host.ConfirmDir() },
 		PurgePossible: func(possible bool) { p.host.SetPurgePossible(possible) },
 		AwaitingPurge: func() []layout.ChunkserverID { return p.host.AwaitingPurge() },

@@ -24,12 +24,14 @@ func (t *term) openNotifier(ctx context.Context, store *metastore.Store, sealer 
 // watch records events and sends notifications until ctx is done. valid reports whether the term is certain not to have
 // ended.
 func (t *term) watch(ctx context.Context, store *metastore.Store, valid func() bool) error {
+	heard, every := t.topology.LastHeard()
 	m := monitor.New(monitor.Options{
+		LastHeard: heard, LastHeardEvery: every,
 		Store: store, Events: t.events, Notify: t.notifier.Update, Name: t.s.cfg.name(), Machine: t.s.o.Identity.Holder().Name,
 		Settle: t.s.cfg.DownAfter + cmp.Or(t.s.cfg.NotifyAfter, defaultNotifyAfter),
 		Observe: func(ctx context.Context) monitor.Observation {
 			status, tasks := t.s.rpc.StatusAndTasks(ctx)
-			return monitor.Observation{Status: status, Tasks: tasks, Machines: t.inventory.Machines(), Reports: t.inventory.Reports()}
+			return monitor.Observation{Status: status, Tasks: tasks, Machines: t.inventory.Machines(), Reports: t.inventory.Reports(), Scrubs: t.s.rpc.Scrubs()}
 		},
 	})
 	g, ctx := errgroup.WithContext(ctx)

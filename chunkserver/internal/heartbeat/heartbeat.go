@@ -97,6 +97,8 @@ type Config struct {
 	// Links returns the state of the streams to other chunkservers, and Scrub that of the scrub. Both may be nil.
 	Links func() map[layout.ChunkserverID]*stream.Break
 	Scrub func() scrub.State
+	// Repaired returns the number of damaged blocks that were repaired since the start. It may be nil.
+	Repaired func() int64
 	// Metaservers returns the list of metaservers to report. It may be nil.
 	Metaservers func() []string
 	Logger      *zap.Logger

@@ -147,6 +147,9 @@ func (c *Config) scrubbing() *metav1.Scrubbing {
 	}
 	s := c.Scrub()
 	out := &metav1.Scrubbing{Unrepairable: uint64(len(s.Bad)), Unreadable: uint64(s.Last.Skipped)}
+	if c.Repaired != nil {
+		out.Repaired = uint64(c.Repaired())
+	}
 	for _, f := range s.Bad {
 		out.Damaged = append(out.Damaged, &metav1.DamagedBlock{Volume: uint64(f.Volume), Chunk: f.Chunk, Block: f.Block, ContentVersion: f.Version})
 	}

@@ -32,7 +32,7 @@ func (l *Log) RecordIncident(i Incident) {
 	})
 }
 
-// SetOpenIncidents replaces the incidents that can still change. The caller stores them, and must not modify the slice.
+// SetOpenIncidents replaces the ongoing incidents. The caller stores them, and must not modify the slice.
 func (l *Log) SetOpenIncidents(open []Incident) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

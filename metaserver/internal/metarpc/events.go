@@ -10,6 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -91,4 +92,14 @@ func eventFilter(r *metav1.ListEventsRequest) (events.Filter, error) {
 		f.Kinds = append(f.Kinds, events.Kind(kind))
 	}
 	return f, nil
+}
+
+// Scrubs returns the last reports of the chunkservers about their scrubs, or nil outside a term.
+func (s *Server) Scrubs() map[layout.ChunkserverID]*metav1.Scrubbing {
+	t := s.enter()
+	if t == nil {
+		return nil
+	}
+	defer t.calls.Done()
+	return t.stats.lastScrubs()
 }

@@ -13,10 +13,10 @@ import (
 
 // The status groups its alarms again each time, and a repair passes through several of its incidents: a machine is down,
 // then its disk is empty, then replicas are missing. The history shows that as one incident. Each alarm joins one record
-// when it starts, and the record ends with its last alarm.
+// when it starts, and the record ends with its last alarm. From then on it never changes.
 
 const (
-	// relatedWithin is how long after the start or end of one of its alarms a record takes in related ones.
+	// relatedWithin is how long after the start or end of one of its alarms a record takes in related ones, unless it has ended.
 	relatedWithin = 5 * time.Minute
 	// impactSettles is how long a record follows the changes of an impact, which takes some time to measure.
 	impactSettles = 20 * time.Second
@@ -36,8 +36,7 @@ var daemonAlarms = []string{alarm.ChunkserverDown.ID, alarm.GatewayDown.ID, alar
 // setupAlarms are raised by every new cluster, so they are no incidents in its history.
 var setupAlarms = []string{alarm.NoChunkservers.ID, alarm.NoCopysets.ID}
 
-// incidentRecord is an incident that is ongoing, or has ended within relatedWithin. Its Ended is that of the last alarm
-// that has ended, even while others remain.
+// incidentRecord is an incident that is ongoing. Its Ended is that of the last alarm that has ended, even while others remain.
 type incidentRecord struct {
 	events.Incident
 	// Causes is the number of alarms with the id of the cause.
@@ -99,7 +98,7 @@ func (m *Monitor) observeIncidents(s *status, raised map[string]*metav1.Alarm, n
 			current[own] = cmp.Or(current[own], seen)
 		}
 	}
-	m.publishIncidents(current, now)
+	m.publishIncidents(current, slices.ContainsFunc(slices.Collect(maps.Values(raised)), unsteady), now)
 }
 
 // describeRecord returns a record for an incident of the status, without its start. A title that is the same for all alarms
@@ -230,8 +229,9 @@ func (m *Monitor) alarmEnded(a alarmRecord, ended, now time.Time) {
 	m.incidents.now[a.Incident] = r
 }
 
-// publishIncidents passes the records to the history. current describes those whose alarms the status shows.
-func (m *Monitor) publishIncidents(current map[string]incidentRecord, now time.Time) {
+// publishIncidents passes the records to the history. current describes those whose alarms the status shows. pending means
+// that an alarm is about to start. It may be the next stage of a record whose last alarm has just ended.
+func (m *Monitor) publishIncidents(current map[string]incidentRecord, pending bool, now time.Time) {
 	ongoing := map[string]bool{}
 	for _, a := range m.alarms.now {
 		ongoing[a.Incident] = true
@@ -240,18 +240,16 @@ func (m *Monitor) publishIncidents(current map[string]incidentRecord, now time.T
 	for _, id := range slices.Sorted(maps.Keys(m.incidents.now)) {
 		r := m.incidents.now[id]
 		i := r.Incident
-		i.Ended = cmp.Or(i.Ended, r.Changed) // an old record may lack the end
-		switch {
-		case ongoing[id]:
+		if ongoing[id] || pending && now.Sub(r.Changed) < steadyAfter {
 			i.Ended = time.Time{}
 			i.CurrentTitle = current[id].Title
 			i.CurrentImpact = current[id].Impact
-		case !r.recent(now):
-			m.o.Events.RecordIncident(i)
-			delete(m.incidents.now, id)
+			open = append(open, i)
 			continue
 		}
-		open = append(open, i)
+		i.Ended = cmp.Or(i.Ended, r.Changed) // an old record may lack the end
+		m.o.Events.RecordIncident(i)
+		delete(m.incidents.now, id)
 	}
 	m.o.Events.SetOpenIncidents(open)
 }

@@ -120,3 +120,64 @@ func TestRestartIsOneIncident(t *testing.T) {
 		c.history("warning: A gateway is down; now A gateway is down", restart)
 	})
 }
+
+// TestEndedIncidentNeverChanges: the same failure, a worse one and a symptom each get a record of their own.
+func TestEndedIncidentNeverChanges(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		gateway := raised(alarm.GatewayDown, "gateway m2")
+		gateway.Machine = "m2"
+		var want []string
+		for _, step := range []struct {
+			alarm *metav1.Alarm
+			title string
+		}{
+			{gateway, "A gateway is down"},
+			{gateway, "A gateway is down"},
+			{raised(alarm.MachineDown, "machine m2"), "A machine is down"},
+			{raised(alarm.Degraded, ""), alarm.Degraded.GeneralTitle()},
+		} {
+			c.raise(time.Minute, step.alarm)
+			c.raise(10 * time.Second)
+			want = slices.Insert(want, 0, "warning: "+step.title+"; 1 min")
+			c.history(want...)
+		}
+	})
+}
+
+// TestNextStageIsAwaited: an incident does not end while its next alarm is about to start.
+func TestNextStageIsAwaited(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.raise(time.Minute, raised(alarm.MachineDown, "machine m2"))
+		c.raise(time.Second)
+		c.raise(time.Minute, raised(alarm.Lagging, ""))
+		c.raise(time.Minute)
+		c.history("warning: A machine is down; 2 min")
+	})
+}
+
+// TestOutageIsRecordedAfterwards: a time without a term is an incident, unless it is short, follows a shutdown, or may only
+// be one without heartbeats.
+func TestOutageIsRecordedAfterwards(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		outage := func(d time.Duration) {
+			c.heard = time.Now().Add(-9 * time.Second)
+			c.end()
+			c.after(d)
+			c.failOver("a")
+			c.after(time.Minute)
+		}
+		outage(failoverMax)
+		c.history()
+		outage(3 * time.Minute)
+		const recorded = "critical: No metadata service was available; 3 min"
+		c.history(recorded)
+		c.change(0, func(o *Observation) { o.Status.Shutdown = &metav1.Shutdown{} })
+		outage(time.Hour)
+		c.history(recorded)
+
+		c.change(0, func(o *Observation) { o.Status.Shutdown = nil })
+		c.raise(time.Minute, raised(alarm.NoGateway, ""))
+		outage(time.Hour)
+		c.history("critical: No gateway is up; now No gateway is up", recorded)
+	})
+}

@@ -2,7 +2,7 @@
 // the alarms on for notification.
 //
 // The table observed holds what was last seen, so that a new term reports only what has changed. Its keys begin with
-// alarm/, incident/, task/, daemon/, machine/, exits/ or term/. Backups omit the table, and a restore keeps it.
+// alarm/, incident/, task/, daemon/, machine/, exits/, repairs/ or term/. Backups omit the table, and a restore keeps it.
 //
 // Invariants:
 //
@@ -23,6 +23,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 const (
@@ -43,6 +44,8 @@ type Observation struct {
 	Machines []*inventory.Machine
 	// Reports are those of the supervisors, by machine id.
 	Reports map[string]inventory.Report
+	// Scrubs are the reports of the chunkservers about their scrubs.
+	Scrubs map[layout.ChunkserverID]*metav1.Scrubbing
 }
 
 // Options configure a Monitor.
@@ -56,6 +59,9 @@ type Options struct {
 	Name, Machine string
 	// Settle is the age at which a term has raised the alarms whose causes are older than itself.
 	Settle time.Duration
+	// LastHeard is the last heartbeat that an earlier term has stored, or zero. It stored one every LastHeardEvery.
+	LastHeard      time.Time
+	LastHeardEvery time.Duration
 }
 
 // Monitor observes the cluster during one term.
@@ -71,6 +77,8 @@ type Monitor struct {
 	terms     records[termRecord]
 	// exits counts the unplanned exits of supervised daemons.
 	exits records[uint32]
+	// repairs counts the blocks that each chunkserver has repaired since it started.
+	repairs records[uint64]
 	// alarmTimes and taskTimes say when this term has seen each alarm and task.
 	alarmTimes, taskTimes sightings
 }
@@ -81,12 +89,12 @@ func New(o Options) *Monitor {
 		o: o, began: time.Now(), alarmTimes: sightings{}, taskTimes: sightings{},
 		alarms: newRecords[alarmRecord]("alarm/"), tasks: newRecords[taskRecord]("task/"), daemons: newRecords[daemonRecord]("daemon/"),
 		machines: newRecords[machineRecord]("machine/"), terms: newRecords[termRecord]("term/"), exits: newRecords[uint32]("exits/"),
-		incidents: newRecords[incidentRecord]("incident/"),
+		incidents: newRecords[incidentRecord]("incident/"), repairs: newRecords[uint64]("repairs/"),
 	}
 }
 
 func (m *Monitor) tables() []recordSet {
-	return []recordSet{&m.incidents, &m.alarms, &m.tasks, &m.daemons, &m.machines, &m.terms, &m.exits}
+	return []recordSet{&m.incidents, &m.alarms, &m.tasks, &m.daemons, &m.machines, &m.terms, &m.exits, &m.repairs}
 }
 
 // Run observes the cluster until ctx is done or the Store becomes unusable.
@@ -99,7 +107,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 				return err
 			}
 			loaded = true
-			m.publishIncidents(nil, time.Now())
+			m.publishIncidents(nil, false, time.Now())
 		}
 		began := time.Now()
 		if o := m.o.Observe(ctx); o.Status != nil {
@@ -117,6 +125,7 @@ func (m *Monitor) step(o Observation, now time.Time) notify.State {
 	m.observeTerm(s)
 	m.observeMachines(o, now)
 	m.observeDaemons(s)
+	m.observeRepairs(s, o.Scrubs)
 	alarms := m.observeAlarms(s, now)
 	m.observeTasks(s, o.Tasks, now)
 	return notify.State{Alarms: alarms, Settled: !s.blind && now.Sub(m.began) >= m.o.Settle, Console: s.console()}

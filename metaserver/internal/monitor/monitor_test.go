@@ -20,6 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/storetest"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 const settle = 35 * time.Second
@@ -32,6 +33,8 @@ type cluster struct {
 	end   func()
 	// read is the id of the last event that expect has seen.
 	read uint64
+	// heard is Options.LastHeard for the next term.
+	heard time.Time
 
 	mu    sync.Mutex
 	now   Observation
@@ -55,7 +58,7 @@ func (c *cluster) failOver(name string) {
 	c.end = func() { cancel(); synctest.Wait() }
 	c.log = events.New(&c.store, zap.NewNop())
 	m := New(Options{
-		Store: &c.store, Events: c.log, Name: name, Settle: settle,
+		Store: &c.store, Events: c.log, Name: name, Settle: settle, LastHeard: c.heard, LastHeardEvery: 10 * time.Second,
 		Observe: func(context.Context) Observation { c.mu.Lock(); defer c.mu.Unlock(); return c.now },
 		Notify:  func(s notify.State) { c.mu.Lock(); defer c.mu.Unlock(); c.state = s },
 	})
@@ -317,5 +320,32 @@ func TestDaemonsAndMachines(t *testing.T) {
 		report("2", 2, m)
 		c.change(time.Minute, func(o *Observation) { o.Machines = o.Machines[:1] })
 		c.expect("Metaserver a took over from b.", "The service on machine m2 started.", "Machine m2 left the cluster.")
+	})
+}
+
+// TestRepairsAndRemovals: each repair of a disk is counted once, across failovers and restarts.
+func TestRepairsAndRemovals(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		repaired := func(n uint64) {
+			c.change(5*time.Second, func(o *Observation) {
+				o.Status.Chunkservers = []*metav1.Chunkserver{{Id: 3}}
+				o.Status.Machines = []*metav1.Machine{{Name: "m2", KnownDaemons: []*metav1.MachineDaemon{{Role: "chunkserver", Chunkserver: 3}}}}
+				o.Scrubs = map[layout.ChunkserverID]*metav1.Scrubbing{3: {Repaired: n}}
+			})
+		}
+		repaired(0)
+		c.expect()
+		repaired(2)
+		repaired(5)
+		c.expect("The scrub of disk 3 on m2 repaired 2 damaged blocks.", "The scrub of disk 3 on m2 repaired 3 damaged blocks.")
+		c.change(0, func(o *Observation) { o.Scrubs = nil })
+		c.failOver("b")
+		c.after(5 * time.Second)
+		repaired(5)
+		c.expect("Metaserver b took over from a.")
+		repaired(1)
+		c.change(5*time.Second, func(o *Observation) { o.Status.Machines = nil })
+		c.change(5*time.Second, func(o *Observation) { o.Status.Chunkservers = nil })
+		c.expect("The scrub of disk 3 on m2 repaired 1 damaged block.", "Disk 3 on m2 left the cluster.")
 	})
 }

@@ -60,8 +60,23 @@ func (t *Topology) loadStatistics(ctx context.Context) error {
 	t.statistics = map[string]statistics{}
 	return metastore.LoadAll(ctx, t.o.Store, statisticsTable, func(key string, v *statistics) error {
 		t.statistics[key] = *v
+		if v.seen().After(t.lastHeard) {
+			t.lastHeard = v.seen()
+		}
 		return nil
 	})
+}
+
+// statisticsInterval returns how often the statistics of a daemon are stored. The caller holds the lock.
+func (t *Topology) statisticsInterval() time.Duration {
+	return max(statisticsEvery, time.Duration(len(t.statistics))*statisticsEach)
+}
+
+// LastHeard returns the last heartbeat that earlier terms have stored, or the zero time, and how often they stored one.
+func (t *Topology) LastHeard() (last time.Time, every time.Duration) {
+	t.w.RLock()
+	defer t.w.RUnlock()
+	return t.lastHeard, t.statisticsInterval()
 }
 
 // storeStatistics stores one transaction of outdated statistics. A daemon's first and last ones are stored immediately,
@@ -75,7 +90,7 @@ func (t *Topology) storeStatistics(ctx context.Context) error {
 	return t.w.Update(ctx, func(x *metastore.Tx) error {
 		t.w.RLock()
 		defer t.w.RUnlock()
-		every := max(statisticsEvery, time.Duration(len(t.statistics))*statisticsEach)
+		every := t.statisticsInterval()
 		known := map[string]bool{}
 		keep := func(key string, now statistics, up bool) {
 			known[key] = true

@@ -123,7 +123,9 @@ type Topology struct {
 	metering sync.Mutex
 	meter    meter
 	// statistics mirrors statisticsTable, under the Writer's lock. ticking guards statisticsChecked.
-	statistics        map[string]statistics
+	statistics map[string]statistics
+	// lastHeard is the newest heartbeat in statistics at the start of the term.
+	lastHeard         time.Time
 	statisticsChecked time.Time
 	// planned and hideMetricNames are guarded by the Writer's lock.
 	planned         Planned
