@@ -58,6 +58,8 @@ type Config struct {
 	// LoopbackBackupAdmin lets anonymous callers on loopback make the LoopbackCalls in a mixed cluster. It is meant for
 	// "ashlar dev", and requires that Listen is a loopback address.
 	LoopbackBackupAdmin bool `yaml:"loopback-backup-admin"`
+	// DevDir is the directory of "ashlar dev", which sets it. The status then gives the advice for such a cluster.
+	DevDir string `yaml:"dev-dir"`
 	// Replicas is the replica count of a new pool.
 	Replicas int `yaml:"replicas"`
 	// GrowReplicas lets a new pool start with one replica if it lacks the zones for Replicas. It gains the others by

@@ -132,7 +132,7 @@ func New(cfg Config, o Options) (*Server, error) {
 		MetadataLost: s.metadataLost, OfflineUpgrade: &s.offlineUpgrade,
 		Blocker: s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members, ExternalEtcd: s.externalEtcd, LoopbackCalls: cfg.LoopbackCalls(),
 		Restore: s.metadataRestorer.restore, LatestBackup: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
-		EtcdWriteTime: etcd.WriteTime, Outage: s.outage, IndependentEtcd: o.IndependentEtcd || cfg.ListensOnLoopback(),
+		EtcdWriteTime: etcd.WriteTime, Outage: s.outage, IndependentEtcd: o.IndependentEtcd || cfg.ListensOnLoopback(), DevDir: cfg.DevDir,
 	})
 	if o.Registry != nil {
 		err = o.Registry.Register(&collector{s: s})

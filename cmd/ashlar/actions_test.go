@@ -12,7 +12,7 @@ import (
 
 // exampleValues has a valid value for each {name} in the commands of package action.
 var exampleValues = map[string]any{
-	"job":    "7",
+	"job": "7", "daemon": "chunkserver-1",
 	"backup": "20260101-000000-abcd", "channel": "chat", "chunkserver": 3, "chunkservers": "1,2", "copyset": 7, "count": 3,
 	"dir": "/srv/disk 1", "gateway": "g1", "machine": "m1", "name": "meta-1", "peer": 12, "pool": "fast", "repository": "offsite",
 	"device": "/dev/sdb", "serial": "S3Z9NB0K", "size": "2048KiB", "volume": "db", "volumes": "db,log", "user": "anna",

@@ -102,7 +102,7 @@ func TestRestoreWithoutList(t *testing.T) {
 			}
 		}
 		listed := r.run("target hosts")
-		if !regexp.MustCompile(`(?m)^denied .* -$`).MatchString(listed) || !regexp.MustCompile(`(?m)^kept .* v4$`).MatchString(listed) {
+		if !regexp.MustCompile(`(?m)^denied .* - \(suspended: .*v4\)$`).MatchString(listed) || !regexp.MustCompile(`(?m)^kept .* v4$`).MatchString(listed) {
 			t.Error("target hosts does not list the group's volumes for only the allowed host")
 		}
 	})

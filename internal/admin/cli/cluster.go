@@ -40,6 +40,8 @@ type statusOut struct {
 	RefusedLogins         []refusedLoginOut `json:"refused_logins,omitempty"`
 	Chunkservers          []chunkserverOut  `json:"chunkservers"`
 	Gateways              []gatewayOut      `json:"gateways"`
+	Workers               []workerOut       `json:"workers,omitempty"`
+	Dev                   bool              `json:"dev,omitempty"`
 	Etcd                  []etcdOut         `json:"etcd"`
 	Tasks                 []taskOut         `json:"tasks"`
 	OneCopySinceUnixMs    int64             `json:"one_copy_since_unix_ms,omitempty"`
@@ -114,7 +116,11 @@ func (o *statusOut) table(w io.Writer, verbose bool) {
 	writeField(w, "Cluster", o.ClusterID)
 	writeField(w, "State", health)
 	writeField(w, "Version", o.Version)
-	writeField(w, "Access", explainAccess(o.Access))
+	if o.Dev && o.Access == "mixed" {
+		writeField(w, "Access", "mixed, as usual for ashlar dev")
+	} else {
+		writeField(w, "Access", explainAccess(o.Access))
+	}
 	for _, p := range o.Pools {
 		if len(o.Pools) > 1 {
 			p.text = "pool " + p.Pool + ": " + p.text

@@ -17,8 +17,8 @@ import (
 
 // daemonRow is a daemon's line in the status.
 type daemonRow struct {
-	// role and key identify the daemon: key is the address of a metaserver or an etcd member, the id of a chunkserver, or
-	// the name of a gateway.
+	// role and key identify the daemon: key is the address of a metaserver or an etcd member, the id of a chunkserver, the
+	// name of a gateway, or the machine of a worker.
 	role, key   string
 	title, text string
 }
@@ -58,6 +58,9 @@ func (o *statusOut) daemonRows() (rows []daemonRow) {
 		}
 		rows = append(rows, daemonRow{"gateway", g.Name, "Gateway " + g.Name, text})
 	}
+	for _, w := range o.Workers {
+		rows = append(rows, daemonRow{"worker", w.Machine, "Worker " + w.Name, format.OrDash(w.Address) + ", " + w.state()})
+	}
 	return rows
 }
 
@@ -88,7 +91,13 @@ func (o *statusOut) writeDaemons(w io.Writer) {
 	for _, m := range o.Machines {
 		writeField(w, "Machine "+m.Name, m.Address+", "+m.state())
 		for _, d := range m.KnownDaemons {
-			if title := d.title(); !write(d.Role, d.key()) && title != "" {
+			if d.Role == "worker" && d.State == apistate.DaemonUp && write(d.Role, m.Name) {
+				continue
+			}
+			if d.Role == "worker" { // its supervisor knows more
+				rows = slices.DeleteFunc(rows, func(r daemonRow) bool { return r.role == d.Role && r.key == m.Name })
+			}
+			if title := d.title(); (d.Role == "worker" || !write(d.Role, d.key())) && title != "" {
 				if d.Role == "console" && m.ConsoleURL != "" {
 					d.Address = m.ConsoleURL
 				}
@@ -101,6 +110,9 @@ func (o *statusOut) writeDaemons(w io.Writer) {
 		}
 		for _, d := range m.Disks { // those that no longer have a daemon
 			write("chunkserver", fmt.Sprint(d.Chunkserver))
+		}
+		for range o.Workers { // those without a supervisor
+			write("worker", m.Name)
 		}
 	}
 	for _, r := range rows {

@@ -258,6 +258,8 @@ func (r *removal) result() removalOut {
 			name, o.ID)
 	case !r.disk.GetReleasable():
 		o.Text = "The cluster removes " + name + " once its data has moved: see ashlar status."
+	case r.disk.GetIrreplaceable():
+		o.Text = "The cluster has given up " + name + ", but cannot rebuild all of its data from other disks: see ashlar status."
 	case r.disk.GetCopysets() > 0:
 		o.Text = "The cluster has given up " + name + ". Its replicas are rebuilt as soon as there is a disk for them: see ashlar status."
 	default:

@@ -248,15 +248,24 @@ type bindingOut struct {
 	Shared        bool   `json:"shared"`
 	Note          string `json:"note,omitempty"`
 	CreatedUnixMs int64  `json:"created_unix_ms,omitempty"`
+	// Suspended means that the host has no access until it is bound again, after a metadata restore.
+	Suspended bool `json:"suspended,omitempty"`
 }
 
 // writeBindings writes the hosts of a volume, if it has any.
 func writeBindings(w io.Writer, bindings []bindingOut) {
-	var hosts []string
+	var hosts, suspended []string
 	for _, b := range bindings {
-		hosts = append(hosts, b.Host)
+		if b.Suspended {
+			suspended = append(suspended, b.Host)
+		} else {
+			hosts = append(hosts, b.Host)
+		}
 	}
 	if len(hosts) > 0 {
 		writeField(w, "Bound to", format.List(hosts))
+	}
+	if len(suspended) > 0 {
+		writeField(w, "Suspended", format.List(suspended)+" (no access since a metadata restore: see ashlar status)")
 	}
 }

@@ -21,6 +21,8 @@ type workerOut struct {
 	Jobs    []uint64 `json:"jobs"`
 	// Stalled has the repositories that do not respond to the worker.
 	Stalled []string `json:"stalled"`
+	// Missing has the repositories that the worker does not find in their directories.
+	Missing []string `json:"missing"`
 }
 
 var newWorkersOut = converter[[]*metav1.Worker, []workerOut]()
@@ -31,6 +33,8 @@ func (o *workerOut) state() string {
 		return "down"
 	case len(o.Stalled) > 0:
 		return "stalled (" + format.List(o.Stalled) + ")"
+	case len(o.Missing) > 0:
+		return "up (lacks " + format.List(o.Missing) + ")"
 	}
 	return "up"
 }
@@ -56,6 +60,7 @@ func workerList() *cobra.Command {
 
 Workers transfer the data of backups, restores, exports and imports. See
 "ashlar backup jobs" for their jobs. A worker is stalled while the directory
-of the named repository has not responded to it for 30 s.`
+of the named repository has not responded to it for 30 s. It lacks a repository
+whose directory is not mounted on its machine.`
 	return c
 }

@@ -22,6 +22,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/configs"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -58,6 +59,8 @@ type Options struct {
 	// LoopbackCalls names the admin calls that the metaservers of "ashlar dev" also permit without a token. It only decides
 	// which forms are shown.
 	LoopbackCalls []string
+	// OutageRemedy replaces the advice for installed machines when no metaserver is active. "ashlar dev" sets it.
+	OutageRemedy func() action.Remedy
 }
 
 // Console is a web console.

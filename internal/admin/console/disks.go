@@ -188,6 +188,8 @@ func chunkserverState(c *metav1.Chunkserver, alarms []*metav1.Alarm) badge {
 		return badge{"failed", "critical"}
 	case c.GetDiskSlow() != "":
 		return badge{"slow", "warning"}
+	case c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING && c.GetCopysets()+c.GetFormerCopysets() == 0:
+		return badge{apistate.DiskDrained, "idle"}
 	case c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING:
 		return badge{"draining", "warning"}
 	}
@@ -208,11 +210,11 @@ func disksPage(ctx context.Context, v *visit) (data, error) {
 	return data{"Status": v.health, "Disks": paged(v, all), "Devices": v.devices("")}, err
 }
 
-// drain starts or cancels a drain.
+// drain starts a drain that can finish, or cancels one.
 func drain(ctx context.Context, v *visit) (string, error) {
 	id, _ := strconv.ParseUint(v.Field("id"), 10, 64) // the metaserver refuses 0
 	cancel := v.Field("cancel") != ""
-	_, err := v.admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: id, Cancel: cancel})
+	_, err := v.admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: id, Cancel: cancel, IfPossible: !cancel})
 	if cancel {
 		return "/disks?done=undrain", err
 	}

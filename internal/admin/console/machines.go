@@ -187,6 +187,19 @@ func (m machine) daemons(s *metav1.ClusterStatusReply) (out []daemon) {
 		}
 		out = append(out, d)
 	}
+	if slices.ContainsFunc(out, func(d daemon) bool { return d.GetRole() == "worker" }) { // a supervisor reports it
+		return out
+	}
+	for _, w := range s.GetWorkers() {
+		if w.GetMachine() != m.GetName() {
+			continue
+		}
+		d := &metav1.MachineDaemon{Role: "worker", Name: w.GetName(), Address: w.GetAddress(), State: apistate.DaemonDown}
+		if w.GetUp() {
+			d.State = apistate.DaemonUp
+		}
+		out = append(out, daemon{MachineDaemon: d, URL: "/backups#workers"})
+	}
 	return out
 }
 

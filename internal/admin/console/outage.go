@@ -2,12 +2,15 @@ package console
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/control/outage"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 // updateOutage looks for an outage if a call of the console's own has failed with err, and otherwise forgets the last one.
@@ -18,7 +21,27 @@ func (c *Console) updateOutage(ctx context.Context, err error) {
 	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 		incident, _ = outage.Find(ctx, c.own, c.o.Identity)
 	}
-	c.outage.Store(outage.Public(incident))
+	incident = outage.Public(incident)
+	if incident != nil && c.o.OutageRemedy != nil { // all daemons are on this machine, and it has no service
+		incident.Title = "No metadata service is available"
+		incident.Text = "The metadata service or its store has stopped. Nothing can be changed, and nobody can sign in."
+		incident.Steps, incident.Remedy, incident.Actions = apistate.NewSteps(c.o.OutageRemedy()).Fields()
+	}
+	c.outage.Store(incident)
+}
+
+// troubleOf returns the data of the page for an error. A metaserver that waits for something else is not away.
+func troubleOf(err error) data {
+	code := status.Code(err)
+	unfinished, slow := errors.AsType[*metaclient.UnfinishedError](err)
+	out := data{
+		"Away": !slow && (code == codes.Unavailable || code == codes.DeadlineExceeded), "Slow": slow,
+		"Denied": code == codes.Unauthenticated || code == codes.PermissionDenied,
+	}
+	if slow {
+		out["Awaited"] = unfinished.Awaited
+	}
+	return out
 }
 
 // checkQuorum returns an error during an outage.

@@ -44,7 +44,7 @@ func TestReleasedRoutes(t *testing.T) {
 	}
 	f := newFake(t)
 	f.see("/cluster", "do=drain&id=3", "Drain started")
-	f.called("DrainChunkserver", "id: 3")
+	f.called("DrainChunkserver", "id: 3 if_possible: true")
 }
 
 func TestMenuFollowsRights(t *testing.T) {

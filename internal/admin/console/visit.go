@@ -283,7 +283,7 @@ func (v *visit) renderError(err error) {
 	code := status.Code(err)
 	v.Error = cmp.Or(v.Error, sentence(err))
 	v.Page = "trouble"
-	v.Data = data{"Away": code == codes.Unavailable || code == codes.DeadlineExceeded, "Denied": code == codes.Unauthenticated || code == codes.PermissionDenied}
+	v.Data = troubleOf(err)
 	if view := v.c.outage.Load(); view != nil && code != codes.NotFound && !v.ShutdownStarted() {
 		v.Data["Outage"] = view
 	}

@@ -24,7 +24,7 @@ func TestMoveShowsItsPlanFirst(t *testing.T) {
 	f.called("MoveVolume", `name: "db" pool: "ssd" confirmed: false`)
 
 	f.reply("MoveVolume", status.Error(codes.ResourceExhausted, "the copy does not fit"))
-	f.see("/move?name=db&pool=ssd", "", "The copy does not fit.", "Show the plan", "!Move to pool")
+	f.see("/move?name=db&pool=ssd", "", "The copy does not fit.", "Choose a pool", "!Move to pool")
 	f.reply("MoveVolume", status.Error(codes.Unimplemented, "unknown method"))
 	f.see("/move?name=db", "", "older release", "!Move to pool")
 }
@@ -45,7 +45,7 @@ func TestMoveProgressAndCancel(t *testing.T) {
 	f.see("/volumes", "", "moving")
 	f.see("/volume?name=db", "", "moving to pool ssd", "25 %", "1 GiB of about 4 GiB", "Hosts are slowed", "a backup is reading a snapshot",
 		"Cancel the move", "!Rename Move", "!Flatten")
-	f.see("/move?name=db", "", "Cancel the move", "!Show the plan")
+	f.see("/move?name=db", "", "Cancel the move", "!Choose a pool")
 	f.called("MoveVolume", "none")
 	f.see("/move?name=db", "do=cancel", "Move canceled")
 	f.called("MoveVolume", `name: "db" cancel: true`)

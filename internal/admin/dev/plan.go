@@ -157,6 +157,7 @@ func (o *options) metaserver(n int, seal string) metaserver.Config {
 	c.SealKeyFile = seal
 	c.Dir = filepath.Join(o.dir, fmt.Sprintf("metaserver-%d", n+1))
 	c.CopysetsPerChunkserver = copysetsPerChunkserver
+	c.DevDir = o.dir
 	c.CopysetSettle = time.Second
 	c.LoopbackBackupAdmin = !o.closed && c.ListensOnLoopback()
 	return c

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ashlar-storage/ashlar/internal/admin/console"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -91,7 +92,7 @@ func runCluster(ctx context.Context, hurry <-chan struct{}, o *options, stdout, 
 		return err
 	}
 	suggest(o, stderr)
-	defer startConsole(ctx, o, stderr)()
+	defer startConsole(ctx, o, instances, stderr)()
 	fmt.Fprintf(stdout, "ready iscsi://%s/%s\n", localAddress(o.portal), path)
 	defer startGatewayCleanup(ctx, o, stderr)()
 	for {
@@ -141,12 +142,16 @@ func startCluster(ctx context.Context, o *options, r runner, instances []*instan
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the cluster did not become ready within %v; see the logs in %s", timeout, filepath.Join(o.dir, "log")))
 	defer cancel()
 	reporter := newWaitReporter(stderr)
+	removed := 0
 	for _, kind := range []string{"etcd", "metaserver", "chunkserver", "gateway"} {
 		switch kind {
 		case "chunkserver":
 			err = initAuthority(ctx, o, stderr)
+			if err == nil {
+				instances, removed, err = withoutRemoved(ctx, o, instances, reporter)
+			}
 		case "gateway":
-			path, err = setUp(ctx, o, reporter)
+			path, err = setUp(ctx, o, o.chunkservers-removed, reporter)
 		}
 		if err != nil {
 			return "", err
@@ -326,7 +331,7 @@ func openDir(dir string) (*os.File, error) {
 
 // startConsole starts a dev cluster's console on loopback and prints its URL. The returned function stops the console
 // and waits for it. If the console fails, the cluster runs without it.
-func startConsole(ctx context.Context, o *options, stderr io.Writer) (end func()) {
+func startConsole(ctx context.Context, o *options, instances []*instance, stderr io.Writer) (end func()) {
 	_, port, _ := net.SplitHostPort(mustAddPort(o.meta, portConsole))
 	id, err := trust.Open(o.identityDir(), trust.Metaserver, nil)
 	var c *console.Console
@@ -334,6 +339,7 @@ func startConsole(ctx context.Context, o *options, stderr io.Writer) (end func()
 		meta := o.metaserver(0, o.sealKeyFile())
 		c, err = console.Listen(console.Options{
 			Listen: net.JoinHostPort("127.0.0.1", port), Metaservers: o.metaAddresses(), Identity: id, LoopbackCalls: meta.LoopbackCalls(),
+			OutageRemedy: func() action.Remedy { return outageRemedy(o, instances) },
 		})
 	}
 	if err != nil {
@@ -352,4 +358,15 @@ func startConsole(ctx context.Context, o *options, stderr io.Writer) (end func()
 		cancel()
 		wg.Wait()
 	}
+}
+
+// outageRemedy says how to end an outage of the metadata service.
+func outageRemedy(o *options, all []*instance) (steps action.Remedy) {
+	for _, inst := range all {
+		role := inst.role.Name
+		if _, runs := inst.running(o.dir); o.separate && !runs && (role == daemon.Etcd.Name || role == daemon.Metaserver.Name) {
+			steps = append(steps, action.Format("Start %s again (%s).", inst.name(), action.DevStart.With(inst.name(), o.dir)))
+		}
+	}
+	return steps.Or(action.Remedy{action.Format("Read the logs in %s. If the cluster does not resume, restart it.", filepath.Join(o.dir, "log"))})
 }

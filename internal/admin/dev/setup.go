@@ -34,8 +34,8 @@ const (
 )
 
 // setUp waits until the store is ready, then creates and exports the volume unless an earlier run did. It returns
-// TARGET/LUN for the ready line.
-func setUp(ctx context.Context, o *options, reporter *waitReporter) (path string, err error) {
+// TARGET/LUN for the ready line. chunkservers is the number of those that were started.
+func setUp(ctx context.Context, o *options, chunkservers int, reporter *waitReporter) (path string, err error) {
 	client, err := o.dial()
 	if err != nil {
 		return "", err
@@ -55,7 +55,7 @@ func setUp(ctx context.Context, o *options, reporter *waitReporter) (path string
 		}
 	}
 	for _, step := range []func(context.Context) error{
-		func(ctx context.Context) error { return o.allStarted(copysetsServe(ctx, e.admin, o.chunkservers)) }, e.volume, e.target, e.lun, e.access,
+		func(ctx context.Context) error { return o.allStarted(copysetsServe(ctx, e.admin, chunkservers)) }, e.volume, e.target, e.lun, e.access,
 		func(ctx context.Context) error { return closeCluster(ctx, client.Trust(), o, reporter.to) },
 	} {
 		if err := retryUntilReady(ctx, waits, func(ctx context.Context) error { return messageOnly(step(ctx)) }); err != nil {

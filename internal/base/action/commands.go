@@ -71,6 +71,7 @@ var (
 	GatewayRemove    = changes("gateway remove", "{gateway}")
 	Worker           = changes("worker")
 	WorkerList       = shows("worker list")
+	DevStart         = changes("dev start", "{daemon}", "--dir", "{dir}")
 )
 
 // Commands for disks, pools and copysets.

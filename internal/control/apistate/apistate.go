@@ -50,6 +50,7 @@ const (
 	DiskOK       = "ok"
 	DiskSlow     = "slow"
 	DiskDraining = "draining"
+	DiskDrained  = "drained"
 	DiskFailed   = "failed"
 	DiskReplaced = "replaced"
 	DiskDown     = "down"

@@ -50,6 +50,15 @@ func (v *VolumeRecord) BindingTarget() string {
 // Host returns the host of the entry's binding, or else the initiator's name.
 func (g *SealedGrant) Host() string { return cmp.Or(g.Binding.Host, g.Name) }
 
+// ReadableName returns the name that the entry's host has in a group, or "". An initiator name that belongs to a volume says
+// nothing about a host, so such an entry has the host of its binding.
+func (g *SealedGrant) ReadableName() string {
+	if g.HostName != "" || !g.passesOn() {
+		return g.HostName
+	}
+	return g.Binding.Host
+}
+
 // passesOn reports whether the entry's initiator name belongs to a volume, and so passes from host to host.
 func (g *SealedGrant) passesOn() bool {
 	return g.Binding.Number != 0 && strings.HasPrefix(g.Name, iscsiname.VolumePrefix)

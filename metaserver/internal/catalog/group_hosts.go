@@ -314,7 +314,7 @@ func (ts *Targets) HostName(iqn, initiator string) string {
 	if !found {
 		return ""
 	}
-	return t.Grants[i].HostName
+	return t.Grants[i].ReadableName()
 }
 
 // HostOf returns the name by which an administrator knows an initiator: its readable name, the host of its binding, or its own.

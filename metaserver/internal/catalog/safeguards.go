@@ -163,7 +163,7 @@ func (ts *Targets) checkCredentials(old, next *TargetRecord, c Consent) error {
 	for i := range old.Grants {
 		was := &old.Grants[i]
 		if at, stays := next.search(was.Name); stays && !ts.keepsCredentials(old.IQN, was, &next.Grants[at]) {
-			hosts = append(hosts, cmp.Or(was.HostName, was.Name))
+			hosts = append(hosts, cmp.Or(was.ReadableName(), was.Name))
 		}
 	}
 	if len(hosts) == 0 {
@@ -244,7 +244,7 @@ func (v *View) UnintendedlyOpen() (hosts []string) {
 	for _, t := range v.Targets {
 		for i := range t.Grants {
 			if g := &t.Grants[i]; g.ChapUser == "" && !g.NoCHAP && g.Name != anyInitiator {
-				hosts = append(hosts, fmt.Sprintf("%s (%s)", cmp.Or(g.HostName, g.Name), cmp.Or(volumes[t.IQN], t.Name())))
+				hosts = append(hosts, fmt.Sprintf("%s (%s)", cmp.Or(g.ReadableName(), g.Name), cmp.Or(volumes[t.IQN], t.Name())))
 			}
 		}
 	}

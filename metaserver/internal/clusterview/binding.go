@@ -22,7 +22,16 @@ func (p *View) Bindings(v *catalog.VolumeRecord) []*metav1.Binding {
 	if !found || !slices.ContainsFunc(all[i].LUNs, func(l catalog.LUN) bool { return l.Volume == v.ID }) {
 		return nil
 	}
-	return Bindings(all[i].IQN, len(all[i].Grants), all[i].Grants...)
+	t := all[i]
+	out := Bindings(t.IQN, len(t.Grants), t.Grants...)
+	suspended := map[string]bool{}
+	for _, g := range t.SuspendedGrants() {
+		suspended[g.Name] = true
+	}
+	for _, b := range out {
+		b.Suspended = suspended[b.GetInitiator()]
+	}
+	return out
 }
 
 // Bindings converts entries of a volume's target to API messages, sorted by host. total is the length of the access list.

@@ -9,6 +9,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -62,6 +63,7 @@ func (p *View) Disk(c topology.Chunkserver) *metav1.Disk {
 		Id: uint64(c.ID), Machine: p.MachineOf(c.ID).GetName(), State: p.diskState(c), Pool: c.Pool, Capacity: c.Capacity, Used: c.Used,
 		UsageUnknown: usageUnknown(c), Location: locationMessage(c.Location), Copysets: uint32(c.Copysets), Releasable: c.Removing,
 		Managed: reported != nil, Erase: c.Erase, Error: cmp.Or(reported.GetError(), apistate.DiskCause(c.DiskError)),
+		Irreplaceable: p.irreplaceable()[c.ID],
 	}
 	out.Machine = cmp.Or(out.GetMachine(), out.GetLocation().GetMachine())
 	switch {
@@ -73,6 +75,31 @@ func (p *View) Disk(c topology.Chunkserver) *metav1.Disk {
 		out.State = apistate.DiskFailed
 	}
 	out.Drives, out.Health = p.DriveHealth(c)
+	return out
+}
+
+// findIrreplaceable returns the disks with data that the others cannot rebuild now: no other working disk has it, or the disk
+// itself does not work and too few others do.
+func (p *View) findIrreplaceable() map[layout.ChunkserverID]bool {
+	out := map[layout.ChunkserverID]bool{}
+	for _, c := range p.Cluster.Copysets {
+		voters, working := 0, 0
+		for _, peer := range c.Record.Peers {
+			if peer.Role != placement.Voter {
+				continue
+			}
+			voters++
+			if Serves(p.Servers[peer.Chunkserver]) {
+				working++
+			}
+		}
+		for _, peer := range c.Record.Peers {
+			serves := Serves(p.Servers[peer.Chunkserver])
+			if peer.Role == placement.Voter && (serves && working == 1 || !serves && working <= voters/2 && !c.Quorum) {
+				out[peer.Chunkserver] = true
+			}
+		}
+	}
 	return out
 }
 

@@ -11,17 +11,17 @@ import (
 func Initiator(g catalog.SealedGrant) *metav1.Initiator {
 	return &metav1.Initiator{
 		Name: g.Name, ChapUser: g.ChapUser, MutualUser: g.MutualUser, ChapRotating: g.ChapOldSecret != nil, Binding: g.Binding.Number,
-		Host: g.HostName, ChapGenerated: g.HasGeneratedSecret(),
+		Host: g.ReadableName(), ChapGenerated: g.HasGeneratedSecret(),
 	}
 }
 
-// findHostNames maps initiators to the readable names that they have in the targets of the view.
+// findHostNames maps initiators to the readable names that they have in the targets of the view. The name in a group comes first.
 func (p *View) findHostNames() map[string]string {
 	out := map[string]string{}
 	for _, t := range p.Catalog.Targets {
 		for _, g := range t.Grants {
-			if g.HostName != "" {
-				out[g.Name] = cmp.Or(out[g.Name], g.HostName)
+			if name := g.ReadableName(); name != "" {
+				out[g.Name] = cmp.Or(g.HostName, out[g.Name], name)
 			}
 		}
 	}

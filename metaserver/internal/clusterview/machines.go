@@ -200,6 +200,8 @@ func (p *View) diskState(c topology.Chunkserver) string {
 		return apistate.DiskFailed
 	case !c.Up && !c.Silent:
 		return apistate.DiskDown
+	case c.Draining && c.Copysets == 0 && c.FormerCopysets == 0:
+		return apistate.DiskDrained
 	case c.Draining:
 		return apistate.DiskDraining
 	case c.Slow != "":

@@ -12,7 +12,7 @@ import (
 func (p *View) Pools() []*metav1.Pool {
 	var out []*metav1.Pool
 	byName := map[string]*metav1.Pool{}
-	usable := placement.UsableSpace(p.Cluster.Placement)
+	usable := placement.LastingSpace(p.Cluster.Placement)
 	for _, pool := range p.Cluster.Pools {
 		m := &metav1.Pool{
 			Name: pool.Name, Replicas: uint32(pool.Replicas), Explicit: pool.Explicit, OvercommitMax: pool.OvercommitMax,

@@ -79,7 +79,7 @@ func (p *View) Usable(forecasts *Forecasts) (out []*metav1.UsableSpace) {
 		return nil
 	}
 	provisioned := map[string]uint64{}
-	usable := placement.UsableSpace(p.Cluster.Placement)
+	usable := placement.LastingSpace(p.Cluster.Placement)
 	trash := p.trashByPool()
 	for _, v := range p.Catalog.Volumes {
 		if !v.Deleting {

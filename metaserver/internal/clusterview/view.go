@@ -53,6 +53,8 @@ type View struct {
 	whyStopped        func() map[layout.CopysetID]string
 	// hostNames is findHostNames, computed once.
 	hostNames func() map[string]string
+	// irreplaceable has the disks whose data cannot be rebuilt.
+	irreplaceable func() map[layout.ChunkserverID]bool
 	// refusals is empty without WithInventory.
 	refusals *inventory.Refusals
 	// diskReports has the current report of each disk agent, by machine id. It is empty without WithInventory.
@@ -84,6 +86,7 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	})
 	p.whyStopped = sync.OnceValue(p.findWhyStopped)
 	p.hostNames = sync.OnceValue(p.findHostNames)
+	p.irreplaceable = sync.OnceValue(p.findIrreplaceable)
 	p.work = sync.OnceValue(p.backlogs)
 	p.waits = sync.OnceValue(p.findWaits)
 	p.unreached = unreachedPairs(c.Links.Pairs)

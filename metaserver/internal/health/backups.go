@@ -1,6 +1,8 @@
 package health
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -100,6 +102,11 @@ func hasWorker(m *metav1.Machine, workers []*metav1.Worker) bool {
 
 // workerRemedy returns the remedy for workers that are down, or nothing for the general one.
 func (p *problems) workerRemedy(workers []*metav1.Worker) action.Remedy {
+	for _, w := range workers {
+		if start := p.devStart(w.GetName()); !start.Empty() {
+			return action.Remedy{action.Format("Start the worker again (%s).", start)}
+		}
+	}
 	for _, m := range p.Machines() {
 		if hasWorker(m, workers) && p.supervised() {
 			return action.Remedy{checkService(m)}
@@ -137,5 +144,21 @@ func addOrphans(out *metav1.ClusterStatusReply, orphans []*metav1.OrphanedBackup
 	if len(orphans) > 0 {
 		addNotes(out, action.Format("The backups of %s are kept until you delete them. To see them: %s. If none is needed any more: %s",
 			apistate.OrphansText(orphans), action.OrphansList, action.OrphansDelete))
+	}
+}
+
+// addWorkers adds the workers to a cluster's status, and a note for each directory that some of them lack. That may be intended,
+// so it is no alarm.
+func addWorkers(out *metav1.ClusterStatusReply, workers []*metav1.Worker) {
+	out.Workers = workers
+	machines := map[string][]string{}
+	for _, w := range workers {
+		for _, repository := range w.GetMissing() {
+			machines[repository] = append(machines[repository], cmp.Or(w.GetMachine(), w.GetName()))
+		}
+	}
+	for _, repository := range slices.Sorted(maps.Keys(machines)) {
+		addNotes(out, action.Format("The directory of repository %s is missing on %s, so its backups and restores depend on the other machines. "+
+			"Mount it there at the same path (%s).", action.Name(repository), format.Few(distinct(machines[repository]), listMax), action.WorkerList))
 	}
 }

@@ -88,6 +88,8 @@ type cluster struct {
 	young   bool
 	grace   time.Duration
 	planned maintenance.State
+	// devDir is as in Input.
+	devDir string
 	// lost returns the hosts' lost paths. They are computed on first use.
 	lost func() []*metav1.LostPath
 	// fullBelow returns the disks whose underlying storage is full. They are computed on first use.

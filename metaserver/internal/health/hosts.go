@@ -33,13 +33,25 @@ func (p *cluster) otherPaths(gateway string) (text string) {
 	return text
 }
 
-// hostGroups splits hosts into those of each alarm: the first ones alone, and the others together.
-func hostGroups(hosts []string) [][]string {
-	groups := slices.Collect(slices.Chunk(first(hosts, hostAlarmsMax), 1))
-	if len(hosts) > hostAlarmsMax {
-		groups = append(groups, hosts[hostAlarmsMax:])
+// hostGroups splits initiators into those of each alarm: the first hosts alone, and the others together. A host may have an
+// initiator for each volume. The groups are sorted if initiators is.
+func (p *cluster) hostGroups(initiators []string) (groups [][]string) {
+	groupOf := map[string]int{}
+	for i, host := range p.readable(initiators) {
+		groupOf[host] = min(i, hostAlarmsMax)
+	}
+	groups = make([][]string, min(len(groupOf), hostAlarmsMax+1))
+	for _, initiator := range initiators {
+		i := groupOf[cmp.Or(p.HostName(initiator), initiator)]
+		groups[i] = append(groups[i], initiator)
 	}
 	return groups
+}
+
+// hostsPhrase formats the hosts of some initiators with one of two formats.
+func (p *cluster) hostsPhrase(initiators []string, singular, plural string) string {
+	hosts := p.readable(initiators)
+	return fmt.Sprintf(one(len(hosts), singular, plural), format.Few(hosts, listMax))
 }
 
 // aboutHosts adds the objects of the last alarm. The first host is its subject.
@@ -67,7 +79,7 @@ func (p *cluster) losses(match func(*metav1.LostPath) bool) (out []loss) {
 			byHost[l.GetInitiator()] = append(byHost[l.GetInitiator()], l)
 		}
 	}
-	for _, hosts := range hostGroups(slices.Sorted(maps.Keys(byHost))) {
+	for _, hosts := range p.hostGroups(slices.Sorted(maps.Keys(byHost))) {
 		var targets, gateways []string
 		var stalled []*metav1.LostPath
 		byCause := map[string][]string{}
@@ -113,7 +125,7 @@ func (p *problems) hostProblems(down []string) {
 	}
 	for _, l := range p.losses(last) {
 		p.raise(alarm.HostWithoutPath, alarm.With{
-			"hosts":   fmt.Sprintf(one(len(l.hosts), "Host %s has lost its", "Hosts %s have lost their"), format.Few(p.readable(l.hosts), listMax)),
+			"hosts":   p.hostsPhrase(l.hosts, "Host %s has lost its", "Hosts %s have lost their"),
 			"volumes": one(len(l.volumes), "volume ", "volumes ") + format.Few(l.volumes, listMax),
 			"cause":   l.causes(),
 		})
@@ -128,7 +140,7 @@ func (p *problems) hostProblems(down []string) {
 			event = "lost a path at " + gateways + ": " + l.causes()
 		}
 		p.raise(alarm.PathLost, alarm.With{
-			"hosts":   fmt.Sprintf(one(len(l.hosts), "Host %s has", "Hosts %s have"), format.Few(p.readable(l.hosts), listMax)),
+			"hosts":   p.hostsPhrase(l.hosts, "Host %s has", "Hosts %s have"),
 			"volumes": one(len(l.volumes), "volume ", "volumes ") + format.Few(l.volumes, listMax),
 			"event":   event,
 		})
@@ -171,11 +183,14 @@ func (p *cluster) volumesOf(targets []string) (out []string) {
 	return distinct(out)
 }
 
-// readable returns initiators as a message names them: by their readable names, where they have one.
-func (p *cluster) readable(initiators []string) []string {
-	out := make([]string, len(initiators))
-	for i, initiator := range initiators {
-		out[i] = cmp.Or(p.HostName(initiator), initiator)
+// readable returns the hosts of some initiators, each once: by their readable names, where they have one.
+func (p *cluster) readable(initiators []string) (hosts []string) {
+	seen := map[string]bool{}
+	for _, initiator := range initiators {
+		if host := cmp.Or(p.HostName(initiator), initiator); !seen[host] {
+			seen[host] = true
+			hosts = append(hosts, host)
+		}
 	}
-	return out
+	return hosts
 }

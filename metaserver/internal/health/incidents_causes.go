@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -323,10 +324,12 @@ func (g *grouping) itsGateways(a *alarmNode) alarmList {
 // lostPathsOf returns the lost paths that some alarms about hosts are about.
 func (g *grouping) lostPathsOf(alarms alarmList) (out []*metav1.LostPath) {
 	gateways := alarms.names("gateway")
-	hosts := alarms.names("initiator")
+	initiators := alarms.names("initiator")
+	hosts := distinct(g.readable(initiators))
+	truncated := len(initiators) >= objectsMax && len(hosts) > 1 // an alarm names only the first initiators
 	for _, l := range g.lost() {
-		_, named := slices.BinarySearch(hosts, l.GetInitiator())
-		unlisted := len(hosts) >= objectsMax && l.GetInitiator() > hosts[len(hosts)-1] // an alarm names only the first hosts
+		_, named := slices.BinarySearch(hosts, cmp.Or(g.HostName(l.GetInitiator()), l.GetInitiator()))
+		unlisted := truncated && l.GetInitiator() > initiators[len(initiators)-1]
 		if (named || unlisted) && slices.Contains(gateways, l.GetGateway()) {
 			out = append(out, l)
 		}

@@ -155,7 +155,8 @@ func (x *impact) addLastPaths() {
 	case x.alarms.has(alarm.NoAnnouncedGateway):
 		x.say("Only machines with a gateway of their own can reach their volumes.")
 	case len(volumes) > 0:
-		x.say(capital(fmt.Sprintf("%s %s no path to %s.", phrase("host", x.readable(hosts)), one(len(hosts), "has", "have"), phrase("volume", volumes))))
+		names := x.readable(hosts)
+		x.say(capital(fmt.Sprintf("%s %s no path to %s.", phrase("host", names), one(len(names), "has", "have"), phrase("volume", volumes))))
 	}
 }
 
@@ -172,7 +173,8 @@ func (x *impact) addOtherPaths() {
 	hosts = distinct(hosts)
 	x.affected = append(x.affected, hosts...)
 	if len(hosts) > 0 && !x.alarms.has(alarm.NoQuorum) {
-		x.say(capital(phrase("host", x.readable(hosts))) + one(len(hosts), " has lost a path, and has another.", " have lost a path, and have another."))
+		names := x.readable(hosts)
+		x.say(capital(phrase("host", names)) + one(len(names), " has lost a path, and has another.", " have lost a path, and have another."))
 	}
 }
 
@@ -278,8 +280,9 @@ func (g *grouping) volumesOn(copysets []topology.Copyset, disks []layout.Chunkse
 func (g *grouping) hostsByVolume() map[layout.VolumeID][]string {
 	out := map[layout.VolumeID][]string{}
 	for _, t := range g.Catalog.Targets {
+		grants := t.ActiveGrants()
 		for _, l := range t.LUNs {
-			for _, grant := range t.Grants {
+			for _, grant := range grants {
 				if grant.Name != "*" {
 					out[l.Volume] = append(out[l.Volume], grant.Name)
 					continue

@@ -56,7 +56,7 @@ func (p *problems) lockouts() map[string]*lockout {
 // loginProblems raises an alarm for each of the first hosts that are locked out, and one for all others.
 func (p *problems) loginProblems() {
 	byHost := p.lockouts()
-	for _, hosts := range hostGroups(slices.Sorted(maps.Keys(byHost))) {
+	for _, hosts := range p.hostGroups(slices.Sorted(maps.Keys(byHost))) {
 		var all lockout
 		for _, host := range hosts {
 			l := byHost[host]
@@ -72,11 +72,11 @@ func (p *problems) loginProblems() {
 			cause = fmt.Sprintf("CHAP authentication fails. The last attempt came from %s: %s", last.GetAddress(), sentence(last.GetDetail()))
 		}
 		p.raise(alarm.LoginRefused, alarm.With{
-			"hosts":   fmt.Sprintf(one(len(hosts), "Host %s has", "Hosts %s have"), format.Few(p.readable(hosts), listMax)),
+			"hosts":   p.hostsPhrase(hosts, "Host %s has", "Hosts %s have"),
 			"targets": one(len(targets), "target ", "targets ") + format.Few(targets, listMax),
 			"cause":   cause,
 		})
-		p.advise(p.newSecretRemedy(distinct(all.outdated), one(len(hosts), "the host", "each host")))
+		p.advise(p.newSecretRemedy(distinct(all.outdated), one(len(p.readable(hosts)), "the host", "each host")))
 		p.aboutHosts(hosts, p.volumesOf(targets), distinct(all.gateways))
 	}
 }

@@ -78,9 +78,9 @@ func (p *cluster) trashNotes(out *metav1.ClusterStatusReply, cat *catalog.Catalo
 		format.EstimatedSize(out.GetDeletedBytes()), hours(left), action.VolumeListDeleted, action.VolumePurgeAnyName.If(action.Checked)))
 }
 
-// standbyNotes adds a note if there is only one metaserver.
+// standbyNotes adds a note if there is only one metaserver, except in a cluster that is not meant to last.
 func (p *cluster) standbyNotes(out *metav1.ClusterStatusReply) {
-	if len(out.GetMetaservers())+len(out.GetDownMetaservers()) < 2 {
+	if p.devDir == "" && len(out.GetMetaservers())+len(out.GetDownMetaservers()) < 2 {
 		addNotes(out, action.Format("There is only one metadata service. If it stops, volumes cannot be created or "+
 			"attached until it restarts. %s", p.addMetaserver()))
 	}

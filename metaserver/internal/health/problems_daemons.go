@@ -171,6 +171,9 @@ func (p *problems) gatewayDown(g topology.Gateway) {
 	})
 	m := p.MachineByID(g.Machine)
 	p.locate(m)
+	if start := p.devStart(g.Name); !start.Empty() {
+		p.advise(action.Remedy{action.Format("Start the gateway again (%s).", start)})
+	}
 	if m.GetSupervised() {
 		p.advise(action.Remedy{
 			checkService(m),

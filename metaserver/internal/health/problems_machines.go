@@ -34,6 +34,9 @@ func (p *problems) machineProblems() {
 			blocked := slices.ContainsFunc(p.m.Blocked, func(b clusterview.Blocked) bool { return b.Name == d.GetName() })
 			if d.GetRole() == clusterview.RoleMetaserver && p.Cluster.Age >= p.grace && p.MetaserverMissing(d) && !blocked {
 				p.raise(alarm.MetaserverDown, alarm.With{"name": action.Name(d.GetName()), "address": d.GetAddress(), "machine": m.GetName()})
+				if start := p.devStart(d.GetName()); !start.Empty() {
+					p.advise(action.Remedy{action.Format("Start the metadata service again (%s).", start)})
+				}
 				if m.GetSupervised() {
 					p.advise(action.Remedy{checkService(m)})
 				}

@@ -103,6 +103,9 @@ func (p *cluster) restart(id layout.ChunkserverID) action.Text { return p.restar
 
 // restartClause says the same within a sentence. A supervisor keeps restarting its own chunkservers.
 func (p *cluster) restartClause(id layout.ChunkserverID) action.Text {
+	if start := p.devStartDisk(p.Servers[id]); !start.Empty() {
+		return action.Format("start disk %d again (%s)", action.DiskID(id), start)
+	}
 	if text := p.returnClause(p.Servers[id]); !text.Empty() {
 		return text
 	}

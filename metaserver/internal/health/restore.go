@@ -49,7 +49,7 @@ func (p *problems) suspendedHosts() {
 	for _, t := range p.Catalog.Targets {
 		var hosts []string
 		for _, g := range t.SuspendedGrants() {
-			hosts = append(hosts, cmp.Or(g.HostName, g.Name))
+			hosts = append(hosts, cmp.Or(g.ReadableName(), g.Name))
 		}
 		if len(hosts) > 0 {
 			p.raise(alarm.HostsSuspended, alarm.With{"target": t.Name(), "hosts": format.Few(hosts, listMax)})

@@ -21,6 +21,8 @@ type Input struct {
 	clusterview.Metaserver
 	ClusterID topology.ClusterID
 	Catalog   *catalog.Catalog
+	// DevDir is the directory of "ashlar dev", or empty.
+	DevDir string
 
 	// EtcdFull is true if etcd is full and rejects every change.
 	EtcdFull bool
@@ -60,7 +62,9 @@ type Input struct {
 // Status builds the response to ClusterStatus.
 func Status(v *clusterview.View, in *Input) *metav1.ClusterStatusReply {
 	p := newCluster(v)
+	p.devDir = in.DevDir
 	out := v.Status(in.ClusterID, in.Metaserver)
+	out.Dev = in.DevDir != ""
 	p.addAlarms(out, p.problems(in.Catalog, in))
 
 	etcdNotes(out, in.EtcdMembers)
@@ -83,6 +87,7 @@ func Status(v *clusterview.View, in *Input) *metav1.ClusterStatusReply {
 	p.addAudit(out, in.Audit)
 	p.addDiskKey(out, in.Credentials)
 	p.addChannels(out, in.Channels)
+	addWorkers(out, in.Backups.Workers)
 	addCoverage(out, in.Coverage)
 	addOrphans(out, in.Orphans)
 	if in.Upgrade != nil {

@@ -37,7 +37,7 @@ func (a *adminServer) statusInput(ctx context.Context) *health.Input {
 			Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Blocked: a.s.o.Blocked(ctx),
 			EtcdMembers: t.EtcdMembers.View(), EtcdBuiltin: t.EtcdMembers.Builtin(), Forecasts: &t.forecasts,
 		},
-		ClusterID: t.Topology.Cluster(), Catalog: t.Catalog,
+		ClusterID: t.Topology.Cluster(), Catalog: t.Catalog, DevDir: a.s.o.DevDir,
 		EtcdProblem: t.EtcdProblem(), EtcdWriteTime: a.s.o.EtcdWriteTime(), ClearEtcd: a.s.o.ClearEtcd(),
 		Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.lastScrubs(), Oversized: &t.oversized,
 		Backups: t.VolumeBackups.Health(), Coverage: t.VolumeBackups.Coverage(), Orphans: t.VolumeBackups.Orphans(), LinkFaults: t.Inventory.LinkFaults(),

@@ -132,7 +132,9 @@ type Term struct {
 
 // Options configure a Server.
 type Options struct {
-	Log *zap.Logger
+	// DevDir is the directory of "ashlar dev", or empty.
+	DevDir string
+	Log    *zap.Logger
 	// Identity authenticates callers. It may be nil.
 	Identity *trust.Identity
 	// LoopbackCalls names calls of the service Admin that anonymous callers on loopback may make in a mixed cluster.

@@ -16,6 +16,9 @@ func (a *adminServer) ListChunkservers(ctx context.Context, _ *metav1.ListChunks
 	for _, c := range termOf(ctx).Topology.View().Chunkservers {
 		out.Chunkservers = append(out.Chunkservers, clusterview.Chunkserver(c))
 	}
+	for _, id := range termOf(ctx).Topology.Chunkservers.Removed() {
+		out.Removed = append(out.Removed, uint64(id))
+	}
 	return out, nil
 }
 

@@ -104,3 +104,30 @@ func fitLargest(total uint64, sizes []uint64, replicas int) uint64 {
 	}
 	return most
 }
+
+// LastingSpace is UsableSpace, but no more than it will be when the disks that are down have returned. A pool that lacks its smallest
+// zone can take more for now, but would then have no room for the missing replicas.
+func LastingSpace(c *Cluster) map[string]Usable {
+	out := UsableSpace(c)
+	whole := *c
+	whole.Servers = maps.Clone(c.Servers)
+	lacking := false
+	for id, s := range c.Servers {
+		if !s.Up && s.Capacity > 0 && s.Successor == 0 {
+			back := *s
+			back.Up = true
+			whole.Servers[id] = &back
+			lacking = true
+		}
+	}
+	if !lacking {
+		return out
+	}
+	for name, later := range UsableSpace(&whole) {
+		u := out[name]
+		u.Capacity = min(u.Capacity, later.Capacity)
+		u.Free = min(u.Free, later.Free)
+		out[name] = u
+	}
+	return out
+}

@@ -108,3 +108,16 @@ func TestWritableFits(t *testing.T) {
 		}
 	}
 }
+
+// TestLossOfSmallestZone: the space that is shown does not rise when a disk is lost.
+func TestLossOfSmallestZone(t *testing.T) {
+	c := &Cluster{Servers: map[layout.ChunkserverID]*Server{}, Pools: map[string]Pool{"p": {Replicas: 3}}}
+	for i, capacity := range []uint64{30, 100, 100} {
+		c.Servers[layout.ChunkserverID(i+1)] = &Server{Pool: "p", Zone: fmt.Sprint(i), Up: true, Capacity: capacity, Used: 10}
+	}
+	before := LastingSpace(c)["p"]
+	c.Servers[1].Up = false
+	if after := LastingSpace(c)["p"]; after != before || after != (Usable{3, 30, 20}) {
+		t.Errorf("%+v has become %+v", before, after)
+	}
+}

@@ -126,3 +126,10 @@ func (ss *Chunkservers) drop(s *server) {
 	ss.mu.removed[id] = removal{ID: id, DiskUUID: s.rec.DiskUUID}
 	ss.t.planner.hurryLocked()
 }
+
+// Removed returns the sorted ids of the chunkservers that were removed.
+func (ss *Chunkservers) Removed() []layout.ChunkserverID {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	return slices.Sorted(maps.Keys(ss.mu.removed))
+}

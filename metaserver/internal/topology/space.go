@@ -27,12 +27,25 @@ func (s *server) pending() uint64 {
 }
 
 // addSpace sets Pending and Shared. Chunkservers on one file system each report all its free space, so it is divided
-// among them. The caller holds the lock.
+// among them. One that is down keeps its part while it has replicas, because they need that space again. The caller holds the lock.
 func (ss *Chunkservers) addSpace(states map[layout.ChunkserverID]*placement.Server) {
 	users := map[uint64]uint64{}
+	fileSystems := map[[2]string]uint64{} // by machine and device
+	taken := map[[2]string]bool{}         // by machine and directory
 	for _, s := range ss.mu.servers {
 		if s.up && s.space.FileSystem != 0 {
 			users[s.space.FileSystem]++
+			if l := s.rec.Location; l != nil {
+				fileSystems[[2]string{l.Machine, l.Device}] = s.space.FileSystem
+				taken[[2]string{l.Machine, l.Dir}] = true
+			}
+		}
+	}
+	for _, s := range ss.mu.servers {
+		if l := s.rec.Location; l != nil && !s.up && !s.rec.Draining && len(s.copysets) > 0 && !taken[[2]string{l.Machine, l.Dir}] {
+			if fs := fileSystems[[2]string{l.Machine, l.Device}]; fs != 0 && (s.space.FileSystem == 0 || s.space.FileSystem == fs) {
+				users[fs]++
+			}
 		}
 	}
 	for id, s := range ss.mu.servers {
