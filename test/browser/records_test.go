@@ -64,7 +64,7 @@ func endedIncident(b *tab) {
 		b.open("/pools", "default")
 		before := b.eval(usable)
 		e2e.Must(b.t, b.cl.Kill(daemon))
-		b.open("/", "is offline", "ashlar dev start "+daemon+" --dir "+b.cl.Dir())
+		b.open("/", "is offline", "ashlar dev start "+daemon+" --dir '"+b.cl.Dir())
 		b.open("/pools", "default")
 		if b.eval("%s < 1.25 * %s", usable, before) != "true" { // other programs use the file system too
 			b.t.Errorf("the usable space has risen from %s to %s", before, b.eval(usable))
@@ -84,7 +84,7 @@ func endedIncident(b *tab) {
 func recordedOutage(b *tab) {
 	e2e.Must(b.t, b.cl.Kill("metaserver-1"))
 	began := time.Now()
-	b.open("/volumes", "No metadata service is available", "ashlar dev start metaserver-1 --dir "+b.cl.Dir())
+	b.open("/volumes", "No metadata service is available", "ashlar dev start metaserver-1 --dir '"+b.cl.Dir())
 	b.await(`!/systemctl|reaches all machines|does not respond|reinstall/.test(document.body.innerText)`)
 	time.Sleep(21*time.Second - time.Since(began)) // a shorter outage counts as a failover
 	e2e.Must(b.t, b.cl.StartRole(b.t.Context(), "metaserver-1"))

@@ -57,7 +57,7 @@ func TestConsoleS3(t *testing.T) {
 	key, err := os.ReadFile(b.download("Download the key file", t.TempDir()))
 	e2e.Must(t, err)
 	b.toggle("I have stored")
-	b.press("Create repository", "SignatureDoesNotMatch")
+	b.press("Create repository", "the secret does not match the access key")
 	b.paste("Secret key", server.AccessKeySecret)
 	b.press("Create repository", "Repository created", "working")
 	b.await(`!document.documentElement.outerHTML.includes(%q)`, server.AccessKeySecret)
