@@ -46,7 +46,7 @@ step_prepare() {
   say a new file system ends before the superblocks
   ashlar setup --disk $old --disk $new --format --timeout 5m >/dev/null
   local size
-  size=$(xfs_info "$(findmnt -no TARGET $new)" | awk -F '[=, ]+' '$1 == "data" { print $3 * $5 }')
+  size=$(xfs_info "$(findmnt -no TARGET $new)" | awk -F '[=, ]+' '$1 == "data" { print $3 " * " $5 }')
   [ $(($(blockdev --getsize64 $new) - size)) = $((2 << 20)) ]
 
   mirror /dev/md1 $half
