@@ -196,7 +196,7 @@ func checkResume(t *testing.T, c exportSource) {
 	}
 	wantFailure(t, c.exporter(t, file).toFile(t.Context(), false), "already exists")
 	wantFailure(t, c.exporter(t, filepath.Dir(file)).toFile(t.Context(), true), "is a directory")
-	wantFailure(t, c.exporter(t, os.DevNull).toFile(t.Context(), true), "not a regular file")
+	wantFailure(t, c.exporter(t, os.DevNull).toFile(t.Context(), true), "neither a file nor a block device")
 }
 
 func scribble(t *testing.T, file string, at int64) {
