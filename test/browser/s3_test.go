@@ -20,19 +20,20 @@ import (
 )
 
 // TestConsoleS3 keeps a repository on an S3 server with only the console's forms. The server is behind a proxy that can hang,
-// or damage the data that it returns.
+// or damage the data of a backup.
 func TestConsoleS3(t *testing.T) {
 	server := buckettest.StartServer(t)
 	upstream, err := url.Parse(server.Endpoint)
 	e2e.Must(t, err)
-	var hangs, damages atomic.Bool
+	var hangs atomic.Bool
+	var damagedKeys atomic.Pointer[string]
 	forward := httputil.NewSingleHostReverseProxy(upstream) // it keeps the signed Host header
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
+		switch part := damagedKeys.Load(); {
 		case hangs.Load():
 			_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice that the client has gone
 			<-r.Context().Done()
-		case damages.Load() && r.Method == http.MethodGet && strings.Contains(r.URL.Path, dataObjects):
+		case part != nil && r.Method == http.MethodGet && strings.Contains(r.URL.Path, *part):
 			forward.ServeHTTP(zeroedBody{w}, r)
 		default:
 			forward.ServeHTTP(w, r)
@@ -85,7 +86,7 @@ func TestConsoleS3(t *testing.T) {
 		b.await(idle)
 	}
 	const damaged = `document.querySelector("#list tbody tr:last-child td:last-child").textContent === "damaged"`
-	damages.Store(true)
+	damagedKeys.Store(new("/data/" + id + "/"))
 	verify(true)
 	b.await(damaged)
 	b.await(idle)
@@ -101,16 +102,12 @@ func TestConsoleS3(t *testing.T) {
 	verify(false)
 	b.await(damaged)
 
-	damages.Store(false)
 	hangs.Store(true)
 	b.open("/scan?repository=again", "repository again")
 	b.await(`!/no metaserver/i.test(document.body.innerText)`)
 	hangs.Store(false)
 	proxy.CloseClientConnections()
 }
-
-// dataObjects is part of the key of each object with data of a volume.
-const dataObjects = "/data/"
 
 // zeroedBody sends zeroes in the place of a body.
 type zeroedBody struct{ http.ResponseWriter }
