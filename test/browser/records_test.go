@@ -70,7 +70,7 @@ func endedIncident(b *tab) {
 			b.t.Errorf("the usable space has risen from %s to %s", before, b.eval(usable))
 		}
 		e2e.Must(b.t, b.cl.StartRole(b.t.Context(), daemon))
-		b.open("/", "healthy")
+		b.open("/", "Everything is running")
 		b.open("/incidents", daemon)
 		b.await(`!/ongoing/i.test(document.querySelector("main tbody").innerText)`)
 		if now := b.eval(oldest); first == "" {
