@@ -78,10 +78,11 @@ func TestConsoleOfFailingDrive(t *testing.T) {
 	m.setReadings(old, "OLD", true)
 	m.setReadings(m.blankDrive("NEW"), "NEW", false)
 	m.run("ashlar setup --format --disk " + old)
+	m.run("ashlar pool set default --replicas 1")
 	h := m.withVolume()
 	v := m.adminOfConsole()
 
-	v.await("/", "", "Disk 1 is failing", "has reached its maker's limit for Reallocated_Sector_Ct", "ashlar disk replace 1 NEW")
+	v.await("/", "", "Disk 1 of m1 is failing", "has reached its maker's limit for Reallocated_Sector_Ct", "ashlar disk replace 1 NEW")
 	v.await("/charts?kind=disk&id=1", "", "Drive OLD failing", "Reallocated sectors 535", "Power-on hours", "38 °C")
 	page := v.await("/replace-disk?id=1", "", "It has the only working copy of some data", "serial NEW")
 	if strings.Contains(page, "rebuilt") {
