@@ -69,6 +69,7 @@ func endedIncident(b *tab) {
 		if b.eval("%s < 1.25 * %s", usable, before) != "true" { // other programs use the file system too
 			b.t.Errorf("the usable space has risen from %s to %s", before, b.eval(usable))
 		}
+		b.open("/incidents", daemon, "ongoing")
 		e2e.Must(b.t, b.cl.StartRole(b.t.Context(), daemon))
 		b.open("/", "Everything is running")
 		b.open("/incidents", daemon)
