@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/grpc/status"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 )
@@ -151,7 +153,7 @@ func allowHosts(ctx context.Context, v *visit) (string, error) {
 	return targetChanged(t, "hosts-added"), err
 }
 
-// renameHost sets the readable name of a host. It first looks the host up, so that an old page cannot allow it again.
+// renameHost sets the readable name of a host in all its groups. It first looks the host up, so that an old page cannot allow it again.
 func renameHost(ctx context.Context, v *visit) (string, error) {
 	t, err := v.target(ctx)
 	if err != nil {
@@ -164,7 +166,26 @@ func renameHost(ctx context.Context, v *visit) (string, error) {
 	if entry.GetSuspended() {
 		return "", errors.New("this host is suspended since a metadata restore, and renaming would admit it: first add it again, or remove it")
 	}
-	renamed := &metav1.Host{Initiator: entry.GetName(), Name: v.Field("new-name")}
-	t, err = v.admin.AllowHosts(ctx, &metav1.AllowHostsRequest{Iqn: t.GetIqn(), Hosts: []*metav1.Host{renamed}, Confirmed: new(false)})
-	return targetChanged(t, "host-renamed"), err
+	all, err := v.admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
+	if err != nil {
+		return "", err
+	}
+	renamed := []*metav1.Host{{Initiator: entry.GetName(), Name: v.Field("new-name")}}
+	rename := func(group *metav1.Target) (*metav1.Target, error) {
+		return v.admin.AllowHosts(ctx, &metav1.AllowHostsRequest{Iqn: group.GetIqn(), Hosts: renamed, Confirmed: new(false)})
+	}
+	t, err = rename(t)
+	if err != nil {
+		return "", err
+	}
+	for _, other := range all.GetTargets() {
+		member := adminapi.FindHost(other, entry.GetName())
+		if member == nil || member.GetSuspended() || other.GetIqn() == t.GetIqn() || strings.HasPrefix(other.GetIqn(), adminapi.BindingPrefix) {
+			continue
+		}
+		if _, err := rename(other); err != nil {
+			return "", status.Errorf(status.Code(err), "the host keeps its old name in %s: %s", adminapi.TargetName(other), status.Convert(err).Message())
+		}
+	}
+	return targetChanged(t, "host-renamed"), nil
 }

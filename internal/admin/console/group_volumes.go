@@ -57,7 +57,7 @@ func mapVolumes(ctx context.Context, v *visit) (string, error) {
 			reserved = append(reserved, name)
 		}
 	}
-	t, err = v.admin.MapVolumes(ctx, &metav1.MapVolumesRequest{
+	t, err = v.admin.MapVolumes(expecting(ctx, volumes...), &metav1.MapVolumesRequest{
 		Iqn: t.GetIqn(), Volumes: names, ReadOnly: v.Field("read-only") != "", Shared: v.Field("shared") != "", Force: v.Field("reuse") != "",
 	})
 	if len(reserved) > 0 {

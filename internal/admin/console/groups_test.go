@@ -61,6 +61,10 @@ func TestAddHosts(t *testing.T) {
 	f.called("AllowHosts", "none")
 	f.see("/target?iqn=iqn.g", "do=rename&renamed=iqn.b&new-name=x", "Host renamed")
 	f.called("AllowHosts", `iqn: "iqn.g" hosts { initiator: "iqn.b" name: "x" } confirmed: false`)
+	f.reply("ListTargets", `targets { iqn: "iqn.other" initiators { name: "iqn.b" } } targets { iqn: "iqn.without" initiators { name: "iqn.a" } }
+		targets { iqn: "iqn.suspended" initiators { name: "iqn.b" suspended: true } }`)
+	f.see("/target?iqn=iqn.g", "do=rename&renamed=iqn.b&new-name=x", "Host renamed")
+	f.called("AllowHosts", `iqn: "iqn.other" hosts { initiator: "iqn.b" name: "x" } confirmed: false`)
 	f.see("/remove?kind=host&iqn=iqn.g&name=iqn.b", "do=remove&typed=esx02", "Host removed")
 	f.called("DenyInitiator", `iqn: "iqn.g" initiator: "iqn.b" confirmed: false`)
 

@@ -7,10 +7,12 @@ import (
 	"slices"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 // selectedVolume is a volume that the visitor has selected in a list.
@@ -53,6 +55,15 @@ func (v *visit) confirmedVolumes(ctx context.Context, deleted bool) ([]*metav1.V
 		return nil, errors.New("select at least one volume")
 	}
 	return volumes, nil
+}
+
+// expecting returns a context in which the metaserver refuses calls if the name of one of the volumes has passed to another.
+func expecting(ctx context.Context, volumes ...*metav1.Volume) context.Context {
+	var pairs []string
+	for _, m := range volumes {
+		pairs = append(pairs, metaclient.VolumeKey, volumeValue(m))
+	}
+	return metadata.AppendToOutgoingContext(ctx, pairs...)
 }
 
 // selection looks up the selected volumes. obstacle returns why the action cannot be applied to one, or "". After a partial
@@ -105,7 +116,7 @@ func snapshotSelection(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	_, err = v.admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: namesOf(volumes), Name: v.Field("snapshot")})
+	_, err = v.admin.CreateSnapshot(expecting(ctx, volumes...), &metav1.CreateSnapshotRequest{Volumes: namesOf(volumes), Name: v.Field("snapshot")})
 	return "/volumes?done=snapshots", err
 }
 
@@ -147,7 +158,7 @@ func deleteSelection(ctx context.Context, v *visit) (string, error) {
 	}
 	next := "/volumes?done=purge-several"
 	err = v.forEach(ctx, volumes, "deleted", func(m *metav1.Volume) error {
-		r, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: m.GetName(), WithSnapshots: true})
+		r, err := v.admin.DeleteVolume(expecting(ctx, m), &metav1.DeleteVolumeRequest{Name: m.GetName(), WithSnapshots: true})
 		if r.GetUntilUnixMs() != 0 {
 			next = "/trash?done=delete-several"
 		}
