@@ -45,6 +45,8 @@ accept-lost-secrets: false
 # Whether callers on loopback may manage repositories, delete backups and recover a cluster without a certificate or
 # token, while the cluster is mixed. "ashlar dev" sets it; leave it off in any other cluster. listen must be on loopback.
 loopback-backup-admin: false
+# Directory of "ashlar dev", which sets it, so that the status gives the advice for such a cluster. Leave it empty.
+dev-dir: ""
 # Replica count of a new pool: an odd number from 1 to 7. Each replica is in a different zone. To change the count of an
 # existing pool, or to choose two, use ashlar pool set.
 replicas: 3

@@ -22,7 +22,8 @@ func TestListOnlyWhatIsAsked(t *testing.T) {
 			t.Errorf("the ids select %q", got)
 		}
 		got := must(admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Brief: true}))(t).GetVolumes()
-		if len(got) != 3 || !proto.Equal(got[1], &metav1.Volume{Id: ids[1], Name: "b", Size: 1 << 20, Labels: labels}) {
+		naa := must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "b"}))(t).GetNaa()
+		if len(got) != 3 || !proto.Equal(got[1], &metav1.Volume{Id: ids[1], Name: "b", Size: 1 << 20, Labels: labels, Naa: naa}) {
 			t.Errorf("brief: %v", got)
 		}
 	})

@@ -22,7 +22,7 @@ const apiDir = "testdata/api"
 
 var apiStore = flag.String("api.store", "", "store the API under this release name")
 
-// documentedPackages are those of docs/reference/client.md, with the packages that their signatures use, and the README's gotgt.
+// documentedPackages are those of docs/reference/client.md, with the packages that their signatures use, and the plug-in for gotgt.
 var documentedPackages = []string{
 	"./api/...", "./gateway/gotgt", "./storage/chunkclient", "./storage/chunkwire", "./storage/layout", "./storage/level",
 	"./storage/metaclient", "./storage/reservation", "./storage/stream", "./storage/trust", "./storage/volume",

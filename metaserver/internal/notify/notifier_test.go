@@ -355,7 +355,7 @@ func TestHangingReceiver(t *testing.T) {
 		began := time.Now()
 		failure := ""
 		for range 3 {
-			ctx, cancel := context.WithTimeout(w.term, 4*time.Second)
+			ctx, cancel := context.WithTimeout(w.term, sendTimeout*2/5)
 			failure, _ = w.n.Test(ctx, "slow", "request", func(context.Context) error { return nil })
 			cancel()
 		}
