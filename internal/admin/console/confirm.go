@@ -36,7 +36,7 @@ func (v *visit) affectedVolume(ctx context.Context) (*metav1.Volume, error) {
 	if at := slices.IndexFunc(r.GetVolumes(), func(m *metav1.Volume) bool { return text(m.GetId()) == v.Field("id") }); at >= 0 {
 		return r.GetVolumes()[at], nil
 	}
-	return nil, status.Error(codes.NotFound, "this volume is not in the trash")
+	return nil, errNotInTrash
 }
 
 // replacesContent reports whether the action gives the volume other content.
@@ -154,7 +154,11 @@ func deleteVolume(ctx context.Context, v *visit) (string, error) {
 }
 
 func purge(ctx context.Context, v *visit) (string, error) {
-	_, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: v.Field("id"), Now: true})
+	reference, err := v.trashReference(ctx)
+	if err != nil {
+		return "", err
+	}
+	_, err = v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: reference, Now: true})
 	return "/trash?done=purge", err
 }
 

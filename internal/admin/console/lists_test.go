@@ -73,3 +73,35 @@ func TestEmptyTrashSparesLaterVolumes(t *testing.T) {
 	f.see("/empty-trash", form, "Volumes deleted permanently")
 	f.called("DeleteVolume", `deleted: "2" now: true`)
 }
+
+// TestTrashedNameIsAnotherID: the metaserver takes a number for both an id and a name.
+func TestTrashedNameIsAnotherID(t *testing.T) {
+	f := newFake(t)
+	const named = `volumes {id: 9 name: "7" naa: "9999999999999999"} `
+	const naa = "naa:37373737373737373737373737373737"
+	f.reply("ListVolumes", named+`volumes {id: 7 name: "db" naa: "7777777777777777"}`)
+	f.see("/confirm?loss=purge&id=7", "do=confirm&typed=db", "deleted permanently")
+	f.called("DeleteVolume", `deleted: "`+naa+`" now: true`)
+	f.see("/purge-volumes", "do=purge&volume=7&typed=delete 1 volume", "deleted permanently")
+	f.called("DeleteVolume", `deleted: "`+naa+`" now: true`)
+	f.see("/empty-trash", f.form("/empty-trash", "empty", "typed=delete 2 volumes"), "deleted permanently")
+	f.called("DeleteVolume", `deleted: "`+naa+`" now: true`)
+	f.see("/undelete-volumes", "do=undelete&volume=7&as-7=x", "Volumes restored")
+	f.called("UndeleteVolume", `volume: "`+naa+`" new_name: "x"`)
+	f.see("/trash", "do=undelete&id=7", "Volume restored")
+	f.called("UndeleteVolume", `volume: "`+naa+`"`)
+
+	f.reply("ListVolumes", named)
+	f.see("/trash", "do=undelete&id=7", "not in the trash")
+	f.called("UndeleteVolume", "none")
+	f.see("/trash", "do=undelete&id=9", "Volume restored")
+	f.called("UndeleteVolume", `volume: "9"`)
+}
+
+// TestSelectedVolumeIsBeingPurged: such a volume is still listed, but its name is free.
+func TestSelectedVolumeIsBeingPurged(t *testing.T) {
+	f := newFake(t)
+	f.reply("ListVolumes", `volumes {id: 2 name: "db"} volumes {id: 1 name: "db" state: VOLUME_STATE_DELETING}`)
+	f.see("/delete-volumes", "do=delete&volume=1&typed=delete 1 volume", "some of the selected volumes are gone")
+	f.called("DeleteVolume", "none")
+}

@@ -46,10 +46,14 @@ func (v *visit) selectedVolumes(ctx context.Context, deleted bool) ([]*metav1.Vo
 // confirmedVolumes returns the volumes that a form has shown, or an error if one of them is gone.
 func (v *visit) confirmedVolumes(ctx context.Context, deleted bool) ([]*metav1.Volume, error) {
 	volumes, err := v.selectedVolumes(ctx, deleted)
+	// The name of a volume that is being purged may belong to another one.
+	purged := func(m *metav1.Volume) bool {
+		return !deleted && m.GetState() == metav1.VolumeState_VOLUME_STATE_DELETING
+	}
 	switch {
 	case err != nil:
 		return nil, err
-	case len(volumes) < len(v.pickedIDs()):
+	case len(volumes) < len(v.pickedIDs()), slices.ContainsFunc(volumes, purged):
 		return nil, status.Error(codes.FailedPrecondition, "nothing was changed: some of the selected volumes are gone. Check the list again")
 	case len(volumes) == 0:
 		return nil, errors.New("select at least one volume")

@@ -29,8 +29,58 @@ func trashRetention(r *metav1.ListVolumesReply) string {
 	return format.Duration(time.Duration(r.GetTrashKeepMs()) * time.Millisecond)
 }
 
+var errNotInTrash = status.Error(codes.NotFound, "this volume is not in the trash")
+
+// trashReferences returns, for each id in the trash, what stands for only that volume in a request. The metaserver takes a
+// number for a name too, so an id that is another volume's name gives way to the NAA.
+func (v *visit) trashReferences(ctx context.Context) (map[string]string, error) {
+	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
+	names := map[string]bool{}
+	for _, m := range r.GetVolumes() {
+		names[m.GetName()] = true
+	}
+	references := map[string]string{}
+	for _, m := range r.GetVolumes() {
+		id := text(m.GetId())
+		references[id] = id
+		if names[id] {
+			references[id] = fmt.Sprintf("naa:%x", m.GetNaa())
+		}
+	}
+	return references, err
+}
+
+// trashReference returns the reference to the deleted volume in the field "id".
+func (v *visit) trashReference(ctx context.Context) (string, error) {
+	references, err := v.trashReferences(ctx)
+	reference := references[v.Field("id")]
+	if err == nil && reference == "" {
+		return "", errNotInTrash
+	}
+	return reference, err
+}
+
+// forEachTrashed is forEach for deleted volumes. change also gets the reference to the volume.
+func (v *visit) forEachTrashed(ctx context.Context, volumes []*metav1.Volume, done string, change func(m *metav1.Volume, reference string) error) error {
+	references, err := v.trashReferences(ctx)
+	if err != nil {
+		return err
+	}
+	return v.forEach(ctx, volumes, done, func(m *metav1.Volume) error {
+		reference := references[text(m.GetId())]
+		if reference == "" {
+			return errNotInTrash
+		}
+		return change(m, reference)
+	})
+}
+
 func undelete(ctx context.Context, v *visit) (string, error) {
-	m, err := v.admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: v.Field("id")})
+	reference, err := v.trashReference(ctx)
+	if err != nil {
+		return "", err
+	}
+	m, err := v.admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: reference})
 	if m.GetReservedEnded() {
 		return address("/volume", "name", m.GetName(), "done", "undeleted-thin"), err
 	}
@@ -51,9 +101,8 @@ func undeleteSelection(ctx context.Context, v *visit) (string, error) {
 		return "", err
 	}
 	next := "/volumes?done=undeleted-several"
-	err = v.forEach(ctx, volumes, "restored", func(m *metav1.Volume) error {
-		id := text(m.GetId())
-		back, err := v.admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: id, NewName: v.Field("as-" + id)})
+	err = v.forEachTrashed(ctx, volumes, "restored", func(m *metav1.Volume, reference string) error {
+		back, err := v.admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: reference, NewName: v.Field("as-" + text(m.GetId()))})
 		if back.GetReservedEnded() {
 			next = "/volumes?done=undeleted-several-thin"
 		}
@@ -80,8 +129,8 @@ func (v *visit) purgeAll(ctx context.Context, volumes []*metav1.Volume) (string,
 	if err := v.checkDeletePhrase(len(volumes)); err != nil {
 		return "", err
 	}
-	return "/trash?done=purge-several", v.forEach(ctx, volumes, "deleted", func(m *metav1.Volume) error {
-		_, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: text(m.GetId()), Now: true})
+	return "/trash?done=purge-several", v.forEachTrashed(ctx, volumes, "deleted", func(_ *metav1.Volume, reference string) error {
+		_, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: reference, Now: true})
 		return err
 	})
 }
