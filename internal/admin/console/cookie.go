@@ -45,9 +45,12 @@ func (v *visit) toSignIn() {
 	v.redirect(v.SignInURL())
 }
 
+// returnAddressMax limits the address to which a sign-in leads back. With each byte escaped, it still fits into publicFormMax.
+const returnAddressMax = publicFormMax / 4
+
 // SignInURL returns the address of the sign-in page that leads back to this page.
 func (v *visit) SignInURL() string {
-	if to := v.r.URL.RequestURI(); to != "/" && v.r.URL.Path != "/sign-in" && pageForm.MatchString(to) {
+	if to := v.r.URL.RequestURI(); to != "/" && len(to) <= returnAddressMax && v.r.URL.Path != "/sign-in" && pageForm.MatchString(to) {
 		return address("/sign-in", "to", to)
 	}
 	return "/sign-in"

@@ -83,12 +83,15 @@ func wasPosted(form *html.Node, posted url.Values) bool {
 	return found
 }
 
+// confirmationFields are those in which the visitor vouches for what the page has shown.
+var confirmationFields = []string{"typed", "confirmed", "attached"}
+
 // restoreEntry gives a control its posted value. Secrets never appear in a page, and a confirmation has to be given again.
 func restoreEntry(n *html.Node, posted url.Values) {
 	name := attribute(n, "name")
 	kind := attribute(n, "type")
 	switch {
-	case kind == "hidden", kind == "password", hasAttribute(n, "data-secret"), name == "typed", name == "confirmed":
+	case kind == "hidden", kind == "password", hasAttribute(n, "data-secret"), slices.Contains(confirmationFields, name):
 	case kind == "checkbox", kind == "radio" && posted.Has(name):
 		value := "on"
 		if hasAttribute(n, "value") {

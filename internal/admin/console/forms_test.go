@@ -199,3 +199,37 @@ func TestMessagesNameControls(t *testing.T) {
 		}
 	}
 }
+
+func TestRepeatedFormClaimsNoSuccess(t *testing.T) {
+	f := newFake(t)
+	f.reply("ListVolumes", selectable)
+	f.onDeleteB(func() error { return status.Error(codes.FailedPrecondition, "it is being exported") })
+	form := f.form("/delete-volumes?volume=1&volume=2", "delete", "typed=delete 2 volumes")
+	f.see("/delete-volumes", form, "Deleted 1 of 2 volumes")
+	f.reply("ShowAwaited", "applied: true")
+	f.see("/delete-volumes", form, "already sent", "may have failed partway", "!has taken effect")
+}
+
+// TestRefusedRollbackAsksAgain: the visitor has vouched only for the hosts that the page showed.
+func TestRefusedRollbackAsksAgain(t *testing.T) {
+	f := newFake(t)
+	const page = "/confirm?loss=rollback&name=db&snapshot=s"
+	f.reply("ShowVolume", `name: "db" mapped_to: "iqn.g/0"`)
+	form := f.form(page, "confirm", "typed=db&attached=on")
+	f.reply("ShowSnapshot", "cut: 2")
+	again, _ := entries(t, f.see(page, form, "no longer as this page showed it", "Hosts may stay").Body.String(), "confirm")
+	if again.Has("attached") {
+		t.Errorf("the form returns with %v", again)
+	}
+}
+
+// TestSignInFromLongAddress: the form that signs in is small, and has to hold the address.
+func TestSignInFromLongAddress(t *testing.T) {
+	for _, n := range []int{10, 150, selectionMax} {
+		w := respond(t, http.MethodGet, "/delete-volumes?"+strings.Repeat("volume=12345&", n), nil)
+		_, query, _ := strings.Cut(w.Header().Get("Location"), "?")
+		if len(query) > publicFormMax*3/4 || n < selectionMax && query == "" {
+			t.Errorf("with %d volumes, the form has %d bytes", n, len(query))
+		}
+	}
+}
