@@ -273,6 +273,27 @@ func TestTimeoutNamesCause(t *testing.T) {
 	})
 }
 
+// TestTimeoutOfNamedCall: the metaserver knows a call by the name that its caller chose. A question with that name would
+// count as another attempt of the call.
+func TestTimeoutOfNamedCall(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		checkNames := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+			name := metadata.ValueFromIncomingContext(ctx, RequestKey)[0]
+			if q, ok := req.(*metav1.ShowAwaitedRequest); ok && (q.GetRequest() != "own" || name == "own") {
+				t.Errorf("the call %s asks about %s", name, q.GetRequest())
+			}
+			return next(ctx, req)
+		}
+		c := client(t, Options{AttemptTimeout: time.Minute}, serve(t, grpc.ChainUnaryInterceptor(checkNames)))
+		ctx, cancel := context.WithTimeout(t.Context(), slowDelete-100*time.Millisecond)
+		defer cancel()
+		_, err := c.Admin().DeleteVolume(metadata.AppendToOutgoingContext(ctx, RequestKey, "own"), &metav1.DeleteVolumeRequest{})
+		if e, ok := errors.AsType[*UnfinishedError](err); !ok || e.Awaited != "repository offsite" {
+			t.Errorf("after the deadline: %v", err)
+		}
+	})
+}
+
 // TestProbesHaveTheCallsToken: the console adds its visitor's token to each call, and a closed cluster refuses a probe
 // without one.
 func TestProbesHaveTheCallsToken(t *testing.T) {

@@ -48,7 +48,7 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 	}
 
 	bare := ctx
-	request := newRequestID()
+	request := requestID(ctx)
 	a := pendingCall{c: f.c, request: request, said: map[string]string{}}
 	defer awaited.On(ctx, a.text)()
 	if deadline, bounded := ctx.Deadline(); bounded && f.timeout > 0 && time.Until(deadline) > 2*lastLookBefore {
@@ -278,6 +278,15 @@ func (a *pendingCall) unfinished(addr string, began time.Time, err error) error 
 // outgoing adds the metadata of every call.
 func outgoing(ctx context.Context, request string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, ProtocolKey, Protocol, RequestKey, request)
+}
+
+// requestID returns the id that the caller has chosen for a call, or else a new one.
+func requestID(ctx context.Context) string {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	if chosen := md[RequestKey]; len(chosen) > 0 {
+		return chosen[0]
+	}
+	return newRequestID()
 }
 
 // newRequestID returns a random id for a call.

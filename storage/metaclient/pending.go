@@ -50,7 +50,7 @@ func (a *pendingCall) ask(ctx context.Context) (addr, what string, err error) {
 	r := &metav1.ShowAwaitedReply{}
 	addr, conn, err := a.c.conn()
 	if err == nil {
-		err = conn.Invoke(outgoing(ctx, newRequestID()), metav1.Admin_ShowAwaited_FullMethodName, &metav1.ShowAwaitedRequest{Request: a.request}, r)
+		err = conn.Invoke(sideCall(ctx), metav1.Admin_ShowAwaited_FullMethodName, &metav1.ShowAwaitedRequest{Request: a.request}, r)
 	}
 	return addr, r.GetAwaited(), err
 }

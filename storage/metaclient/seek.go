@@ -139,13 +139,16 @@ func (c *Client) askState(ctx context.Context, addr string) error {
 	if err != nil {
 		return err
 	}
-	// The probe needs the token of the waiting call, but a request id of its own.
+	_, err = metav1.NewNodeClient(conn).ShowReservations(sideCall(ctx), &metav1.ShowReservationsRequest{})
+	return err
+}
+
+// sideCall returns the context for a question on behalf of a waiting call. It has that call's token, but a request id of its own.
+func sideCall(ctx context.Context) context.Context {
 	md, _ := metadata.FromOutgoingContext(ctx)
 	md.Delete(ProtocolKey)
 	md.Delete(RequestKey)
-	ctx = outgoing(metadata.NewOutgoingContext(ctx, md), newRequestID())
-	_, err = metav1.NewNodeClient(conn).ShowReservations(ctx, &metav1.ShowReservationsRequest{})
-	return err
+	return outgoing(metadata.NewOutgoingContext(ctx, md), newRequestID())
 }
 
 // probe records and reports whether the metaserver at addr is active.
