@@ -129,9 +129,14 @@ func TestOnHardDisk(t *testing.T) {
 35 25 8:32 / /x/7200 rw - xfs /dev/sdc rw
 36 25 8:48 / /x/no-rate rw - xfs /dev/sdd rw
 37 25 8:64 / /x/vmware rw - xfs /dev/sde rw
+38 25 8:80 / /x/controller rw - xfs /dev/sdf rw
+39 25 8:96 / /x/cloud rw - xfs /dev/sdg rw
 `, map[string]map[string]string{
+		"virtio2/host0/sdg": {"dev": "8:96", "queue/rotational": "1", "device/vendor": "HC", "device/vpd_pgb1": "\x00\xb1\x00\x3c\x00\x00"},
+
+		"sdf": {"dev": "8:80", "queue/rotational": "1", "device/vendor": "DELL", "device/vpd_pgb1": "\x00\xb1\x00\x3c\x00\x00"},
 		"sdc": {"dev": "8:32", "queue/rotational": "1", "device/vendor": "QEMU", "device/vpd_pgb1": "\x00\xb1\x00\x3c\x1c\x20"},
-		"sdd": {"dev": "8:48", "queue/rotational": "1", "device/vpd_pgb1": "\x00\xb1\x00\x3c\x00\x00"},
+		"sdd": {"dev": "8:48", "queue/rotational": "1", "device/vendor": "QEMU", "device/model": "QEMU HARDDISK", "device/vpd_pgb1": "\x00\xb1\x00\x3c\x00\x00"},
 		"sde": {"dev": "8:64", "queue/rotational": "1", "device/vendor": "VMware  ", "device/model": "Virtual disk    "},
 		"vda": {"dev": "254:0", "queue/rotational": "1"},
 		"sda": {"dev": "8:0", "queue/rotational": "1"}, "sda/sda1": {"dev": "8:1", "partition": "1"},
@@ -140,8 +145,8 @@ func TestOnHardDisk(t *testing.T) {
 		"loop0": {"dev": "7:0", "queue/rotational": "1", "loop/backing_file": "/image"},
 	})
 	for dir, want := range map[string]bool{
-		"/x/hdd/d": true, "/x/both": true, "/x/7200": true,
-		"/x/ssd": false, "/x/loop": false, "/x/tmp": false, "/x": false, "/x/no-rate": false, "/x/vmware": false,
+		"/x/hdd/d": true, "/x/both": true, "/x/7200": true, "/x/controller": true,
+		"/x/ssd": false, "/x/loop": false, "/x/tmp": false, "/x": false, "/x/no-rate": false, "/x/vmware": false, "/x/cloud": false,
 	} {
 		if got := s.OnHardDisk(dir); got != want {
 			t.Errorf("%s: %v", dir, got)

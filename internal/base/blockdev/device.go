@@ -149,11 +149,11 @@ func rotates(d *Device, dir string) bool {
 		return false
 	}
 	// SBC-3, Block Device Characteristics VPD page. Not all disks have it, and older kernels do not show it.
-	if page, err := os.ReadFile(filepath.Join(dir, "device/vpd_pgb1")); err == nil && len(page) >= 6 {
-		const slowestRate = 0x401 // 0 is unknown, and 1 is no rotation
-		return binary.BigEndian.Uint16(page[4:]) >= slowestRate
+	const slowestRate = 0x401 // 0 is "not reported", which a controller or a bridge may say of a hard disk too
+	if page, err := os.ReadFile(filepath.Join(dir, "device/vpd_pgb1")); err == nil && len(page) >= 6 && binary.BigEndian.Uint16(page[4:]) >= slowestRate {
+		return true
 	}
-	virtual := strings.HasPrefix(d.Name, "vd") || strings.HasPrefix(d.Name, "xvd") || d.BackingFile != "" ||
+	virtual := strings.HasPrefix(d.Name, "vd") || strings.HasPrefix(d.Name, "xvd") || d.BackingFile != "" || strings.Contains(dir, "/virtio") ||
 		slices.ContainsFunc(virtualModels, func(prefix string) bool { return strings.HasPrefix(d.Model, prefix) })
 	return !virtual
 }
