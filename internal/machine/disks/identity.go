@@ -12,6 +12,10 @@ import (
 // raidBytes covers the places at the end of a device where udev looks for the metadata of a RAID, in any format.
 const raidBytes = 2 << 20
 
+// signatureMin is the length of the shortest RAID signature that counts. The end of an encrypted disk is random, and one in 65,536
+// has the two bytes by which wipefs knows JMicron's format.
+const signatureMin = 4
+
 // identify is readIdentity, but also returns an error for a disk that is one member of a RAID.
 func identify(ctx context.Context, d blockdev.Device) (deviceContent, error) {
 	c, dataSize, err := readIdentity(d)
@@ -42,18 +46,22 @@ func readIdentity(d blockdev.Device) (c deviceContent, dataSize int64, err error
 // checkNoRAIDMember refuses a device that has a RAID signature behind its first dataSize bytes, which hosts can write. The members
 // of such a mirror begin with the same bytes as the mirror itself.
 func checkNoRAIDMember(ctx context.Context, d blockdev.Device, dataSize int64) error {
+	if dataSize > d.Size { // the first member of a striped RAID
+		dataSize = 0
+	}
 	// wipefs parses what hosts have written too, so it runs only if there is something to find.
 	if blank, err := endIsBlank(d, dataSize); blank || err != nil {
 		return err
 	}
-	out, err := wipefs(ctx, d, "OFFSET,USAGE,TYPE")
+	out, err := wipefs(ctx, d, "OFFSET,LENGTH,USAGE,TYPE")
 	if err != nil {
 		return err
 	}
 	for line := range strings.Lines(out) {
-		var offset int64
+		var offset, length int64
 		var usage, kind string
-		if _, err := fmt.Sscan(line, &offset, &usage, &kind); err == nil && usage == "raid" && offset >= dataSize {
+		_, err := fmt.Sscan(line, &offset, &length, &usage, &kind)
+		if err == nil && usage == "raid" && offset >= dataSize && length >= signatureMin {
 			return unusable("assemble the RAID and specify its device, or "+useAnother, "is a member of a RAID that is not assembled (%s)", kind)
 		}
 	}

@@ -81,6 +81,35 @@ func TestRAIDMemberIsRefused(t *testing.T) {
 	}
 }
 
+// The first member of a striped RAID has the superblock of the RAID's file system, which is larger than the member.
+func TestStripedMemberIsRefused(t *testing.T) {
+	l := newDiskLab(t)
+	if l == nil {
+		return
+	}
+	l.Sh("cd %s; truncate -s 8G raid; mkfs.xfs -q -L ashlar raid", l.Dir)
+	member := l.Loop("member")
+	l.Sh("dd if=%s/raid of=%s bs=512k count=1 conv=fsync", l.Dir, member)
+	l.Sh(raidSignatures["linux_raid_member"], member)
+	if l.udevRuleApplies(member) {
+		t.Error("the udev rule keeps the RAID from being assembled")
+	}
+	l.refuses(member, "is a member of a RAID that is not assembled")
+}
+
+func TestCiphertextDoesNotHideDisk(t *testing.T) {
+	l, d, uuid := newLUKSLab(t)
+	if l == nil {
+		return
+	}
+	l.Sh("cryptsetup config --label %s %s; printf JM | dd of=%[2]s bs=512 seek=8388607 conv=fsync", diskLabel, d.Path)
+	if c, err := l.probe(t.Context(), d); err != nil || c.uuid != uuid {
+		t.Errorf("%+v, %v", c, err)
+	}
+	l.Sh(raidSignatures["linux_raid_member"], d.Path)
+	l.refuses(d.Path, "is a member of a RAID that is not assembled (linux_raid_member)")
+}
+
 func TestNewFeaturesAreTurnedOff(t *testing.T) {
 	const before = `meta-data=/dev/sdb isize=512 agcount=4, agsize=262016 blks
          =         crc=1        finobt=1, sparse=1, rmapbt=0
