@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
+	"github.com/ashlar-storage/ashlar/storage/chunkstatus"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -78,7 +79,7 @@ func (c *Client) checkAccess(ctx context.Context, m *layout.Map, id layout.Copys
 	case resp.Status == chunkwire.StaleAccess:
 		return ErrAccessChanged
 	case resp.Status != chunkwire.OK:
-		return fmt.Errorf("volume: copyset %d refused (status %d): %s", id, resp.Status, resp.Message)
+		return fmt.Errorf("volume: %w", chunkstatus.Error(id, &resp))
 	}
 	return nil
 }

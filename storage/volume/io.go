@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
+	"github.com/ashlar-storage/ashlar/storage/chunkstatus"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -443,7 +444,7 @@ func (h *Handle) judge(ctx context.Context, p *piece, resp *chunkwire.Result) (a
 	case chunkwire.Checksum:
 		return false, ErrMedium
 	}
-	return false, fmt.Errorf("volume: copyset %d refused (status %d): %s", p.request.Copyset, resp.Status, resp.Message)
+	return false, fmt.Errorf("volume: %w", chunkstatus.Error(p.request.Copyset, resp))
 }
 
 // staleFence handles a rejection for a stale fence. If the generation was raised within the same epoch after the request

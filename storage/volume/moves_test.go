@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -436,6 +437,24 @@ func TestProvenAfterAHang(t *testing.T) {
 		defer mu.Unlock()
 		if len(fences) != 2 || fences[1] != fences[0] { // the tap does not see retries
 			t.Errorf("begun under %v", fences)
+		}
+	})
+}
+
+func TestRefusalIsInWords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &script{play: func(int, *chunkwire.Request) *chunkwire.Result { return &chunkwire.Result{Status: chunkwire.Invalid} }}
+		r := chunkclient.NewRouter(chunkclient.Options{Dial: func(string) (chunkclient.Link, error) { return s, nil }})
+		defer r.Close()
+		r.SetDirectory(chunkclient.Directory{
+			Members:   map[layout.CopysetID][]layout.ChunkserverID{1: {1}, 2: {1}, 3: {1}},
+			Addresses: map[layout.ChunkserverID]string{1: "x"},
+		})
+		c, m, ctx := volume.New(r, &epochs{}, 1<<20, nil), placement(false), within(t, 10*time.Second)
+		for _, err := range []error{c.Open(m, "iqn.a", 0, alwaysWanted).ReadAt(ctx, make([]byte, 512), 0), c.EnforceAccess(ctx, m, 1)} {
+			if err == nil || !strings.Contains(err.Error(), "finds the request invalid") {
+				t.Error(err)
+			}
 		}
 	})
 }

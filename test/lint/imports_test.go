@@ -231,7 +231,8 @@ var apiImporters = []string{
 	"internal/backup/volumeio/...",
 	"internal/backup/san",
 	"storage/chunkclient",
-	"storage/chunkwire", // its test
+	"storage/chunkstatus", // its test
+	"storage/chunkwire",   // its test
 	"storage/exports",
 	"storage/metaclient",
 	"storage/metaclient/metatest",
@@ -257,7 +258,6 @@ var apiImporters = []string{
 	"internal/hosts/csi/...",
 	"internal/control/apistate",
 
-	"internal/control/chunkstatus", // its test
 	"internal/control/diskid",
 	"internal/control/etcdcontacts",
 	"internal/control/etcdwire",

@@ -14,8 +14,8 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
-	"github.com/ashlar-storage/ashlar/internal/control/chunkstatus"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
+	"github.com/ashlar-storage/ashlar/storage/chunkstatus"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
