@@ -15,10 +15,14 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // damageRetry is the pause after a scrub or a repair that has failed or was canceled.
 const damageRetry = time.Hour
+
+// repairDoublingsMax bounds the pause between two repairs of one snapshot at about five days.
+const repairDoublingsMax = 7
 
 // suspicion is the record of a family in which damage has been found.
 type suspicion struct {
@@ -34,6 +38,9 @@ type suspicion struct {
 	// Repaired is the id of the last backup whose snapshot was backed up again, and RepairedUnixMs when that started.
 	Repaired       string `json:"repaired,omitempty"`
 	RepairedUnixMs int64  `json:"repaired_unix_ms,omitempty"`
+	// RepairedSnapshot is that snapshot, and Relapses counts its repairs that were damaged too. Losing them only shortens a pause.
+	RepairedSnapshot layout.Base `json:"repaired_snapshot,omitzero"`
+	Relapses         int         `json:"relapses,omitempty"`
 }
 
 func (s *suspicion) key() string { return s.Repository + "/" + s.Family }
@@ -186,7 +193,11 @@ func (b *Backups) within(unixMs int64, d time.Duration) bool {
 // an administrator who is restoring the volume does not want its present content as the latest backup.
 func (b *Backups) startRepair(x *metastore.Tx, l *list, s suspicion) error {
 	r := l.latest(s.Family)
-	if r.member(s.Family).Damage == "" || s.Repaired == r.ID && b.within(s.RepairedUnixMs, damageRetry) {
+	if r.member(s.Family).Damage == "" {
+		return nil
+	}
+	last := l.lastRepair(r)
+	if b.within(last.RepairedUnixMs, damageRetry<<min(last.Relapses, repairDoublingsMax)) {
 		return nil
 	}
 	volumes := b.repairable(l, r)
@@ -197,11 +208,29 @@ func (b *Backups) startRepair(x *metastore.Tx, l *list, s suspicion) error {
 	if err := b.checkLimit(volumes); err != nil {
 		return err
 	}
+	s.Relapses = last.Relapses
+	if last.Repaired != "" && last.Repaired != r.ID {
+		s.Relapses++
+	}
 	s.Repaired = r.ID
+	s.RepairedSnapshot = r.member(s.Family).Source
 	s.RepairedUnixMs = b.o.Now().UnixMilli()
 	b.putSuspicion(x, s)
 	_, err := b.startBackup(x, l.repository, volumes, r.Members[0].Source.Version, backupJob{Scheduled: r.Scheduled}, "")
 	return err
+}
+
+// lastRepair returns the record of the last repair of a backup's snapshot, or the zero value. Any family of a group may have
+// started it.
+func (l *list) lastRepair(r *backup) (last suspicion) {
+	for i := range r.Members {
+		s := l.suspects[r.Members[i].Family]
+		same := s.Repaired == r.ID || s.RepairedSnapshot == r.Members[i].Source
+		if same && s.RepairedUnixMs > last.RepairedUnixMs {
+			last = s
+		}
+	}
+	return last
 }
 
 // repairable returns the volumes of a backup, sorted by name, if their snapshot can be backed up again.

@@ -197,3 +197,44 @@ func TestMarksOutlastRemoval(t *testing.T) {
 		r.wantDamaged()
 	})
 }
+
+// TestRepairsOfOneSnapshotSlowDown: a repository that damages every backup is not filled with copies of one snapshot.
+func TestRepairsOfOneSnapshotSlowDown(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		first := idOf(r.backup("db", "log"))
+		const backupsMax = 10 // ends a loop
+		backups := func() int { return len(r.assigned(isFinishOf("db"))) }
+		r.setHook(func(_ context.Context, a *metav1.Assignment) (*metav1.WorkResult, *metav1.WorkFailure) {
+			if a.GetSpec().GetScrub() == nil || !isSlice(a) || backups() >= backupsMax {
+				return nil, nil
+			}
+			all := []*metav1.BackupSpan{{First: first, Last: "9"}}
+			return &metav1.WorkResult{Damage: &metav1.BackupDamage{Cause: "injected", Slices: []uint32{0}, Backups: all}}, nil
+		})
+		wantAfter := func(d time.Duration, want int) {
+			t.Helper()
+			r.pass(d)
+			r.settle()
+			if got := backups(); got != want {
+				t.Fatalf("%d backups, want %d", got, want)
+			}
+		}
+		r.must(r.update(r.ctx, func(x *metastore.Tx) error {
+			for _, m := range r.list(repo).backups[first].Members {
+				r.suspect(x, repo, m.Family, &metav1.BackupDamage{Slices: []uint32{0}})
+			}
+			return nil
+		}))
+		wantAfter(0, 2)
+		r.failover()
+		wantAfter(damageRetry/2, 2)
+		wantAfter(damageRetry/2, 3)
+		wantAfter(damageRetry, 3)
+		wantAfter(damageRetry, 4)
+
+		r.backup("db", "log") // a new snapshot is repaired at once
+		wantAfter(0, 6)
+	})
+}
