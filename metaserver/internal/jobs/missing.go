@@ -12,7 +12,8 @@ import (
 // Each worker is therefore asked regularly whether it finds each directory. The result is only shown.
 
 const (
-	// A worker is asked again after foundAgain if it has found the repository, and otherwise after missingAgain.
+	// A worker is asked again after foundAgain if it has found the repository, and otherwise after missingAgain. That pause
+	// doubles up to foundAgain, because the worker logs each failure.
 	foundAgain, missingAgain = 10 * time.Minute, 20 * time.Second
 	// lookMax bounds the wait for one response.
 	lookMax = time.Minute
@@ -21,6 +22,7 @@ const (
 // look is the last question whether a worker finds a repository.
 type look struct {
 	running, missing bool
+	pause            time.Duration
 	next             time.Time
 }
 
@@ -67,10 +69,12 @@ func (e *Engine) awaitLook(ctx context.Context, q *question, l *look) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	l.running = false
-	l.next = e.o.Now().Add(missingAgain)
+	l.pause = min(max(2*l.pause, missingAgain), foundAgain)
+	l.next = e.o.Now().Add(l.pause)
 	switch {
 	case q.answered && q.err == nil:
 		l.missing = false
+		l.pause = 0
 		l.next = e.o.Now().Add(foundAgain)
 	case FailureOf(q.err) == metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY:
 		l.missing = true

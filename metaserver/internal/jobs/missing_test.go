@@ -51,3 +51,50 @@ func TestWorkerLacksDirectory(t *testing.T) {
 		wantMissing()
 	})
 }
+
+// withDirectory returns a world with the repository "nfs" and the workers "w" and "new". check starts the questions that are due.
+func withDirectory(t *testing.T) (w *world, wg *sync.WaitGroup, check func()) {
+	w = newWorld(t)
+	added := w.add("nfs", "/mnt/backups")
+	w.finish("w", w.claim("w"), &metav1.WorkResult{RepositoryId: "id-nfs"})
+	w.must(<-added)
+	w.report("new")
+	wg = &sync.WaitGroup{}
+	t.Cleanup(wg.Wait)
+	check = func() { w.e.Workers.CheckDirectories(t.Context(), wg) }
+	check()
+	w.finish("w", w.claim("w"), &metav1.WorkResult{RepositoryId: "id-nfs"})
+	return w, wg, check
+}
+
+// TestMissingDirectoryIsAskedRarely: a worker logs each failure, and may lack a directory on purpose.
+func TestMissingDirectoryIsAskedRarely(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		w, wg, check := withDirectory(t)
+		for _, pauses := range []int{1, 2, 4, 8} {
+			w.fail("new", w.claim("new"), noRepository, "no such directory")
+			wg.Wait()
+			for range pauses {
+				w.idle("new")
+				w.pass(missingAgain, "w", "new")
+				check()
+			}
+		}
+		w.claim("new")
+	})
+}
+
+// TestStalledWorkerIsNotAskedAgain: each question would block another call, and one of the worker's few places.
+func TestStalledWorkerIsNotAskedAgain(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		w, _, check := withDirectory(t)
+		w.claim("new")
+		if lost := w.waitsFor("new", "/mnt/backups", overdueAfter); lost != 1 {
+			t.Fatalf("%d claims were lost", lost)
+		}
+		check()
+		w.idle("new")
+	})
+}

@@ -211,7 +211,7 @@ func (e *Engine) nextQuestionLocked(w *worker, r *metav1.ClaimWorkRequest) *ques
 		open := !q.answered && q.claim == nil
 		heldBack := q.call == "" && busy[q.in.Name]
 		if q.only != "" {
-			if r.GetOthers() && open && q.only == w.Name && !heldBack {
+			if r.GetOthers() && open && q.only == w.Name && !heldBack && !w.stalled(q.in) {
 				return q
 			}
 			continue

@@ -12,7 +12,12 @@ import (
 // waits reports that a worker's oldest call of the repository "r" has an age. It returns the number of claims that the
 // worker has lost by that.
 func (w *world) waits(name string, age time.Duration) int {
-	r := &metav1.ReportWorkerRequest{Worker: identity(name), WaitingMs: map[string]uint64{"s3://bucket/r": uint64(age.Milliseconds())}}
+	return w.waitsFor(name, "s3://bucket/r", age)
+}
+
+// waitsFor is waits for the repository with a URL.
+func (w *world) waitsFor(name, url string, age time.Duration) int {
+	r := &metav1.ReportWorkerRequest{Worker: identity(name), WaitingMs: map[string]uint64{url: uint64(age.Milliseconds())}}
 	for _, id := range w.held[name] {
 		r.Claims = append(r.Claims, &metav1.ClaimProgress{Claim: id})
 	}
