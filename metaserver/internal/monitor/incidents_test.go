@@ -181,3 +181,43 @@ func TestOutageIsRecordedAfterwards(t *testing.T) {
 		c.history("critical: No gateway is up; now No gateway is up", recorded)
 	})
 }
+
+// TestNoOutageWithoutEvidence: an old heartbeat does not prove an outage if another clock has dated it, or if a slow etcd has
+// delayed the next one. The maintenance of the only metaserver's machine is planned work.
+func TestNoOutageWithoutEvidence(t *testing.T) {
+	for name, test := range map[string]struct {
+		alarm       *metav1.Alarm
+		maintenance *metav1.Maintenance
+		next        string
+		silence     time.Duration
+		want        bool
+	}{
+		"other clock":          {alarm: raised(alarm.ChunkserverClock, "disk 1"), next: "b", silence: time.Hour},
+		"disputed clock":       {alarm: raised(alarm.MetaserverClock, ""), next: "b", silence: time.Hour},
+		"same clock":           {alarm: raised(alarm.ChunkserverClock, "disk 1"), next: "a", silence: time.Hour, want: true},
+		"slow etcd":            {alarm: raised(alarm.EtcdSlow, ""), next: "b", silence: time.Minute},
+		"slow etcd, long":      {alarm: raised(alarm.EtcdSlow, ""), next: "b", silence: time.Hour, want: true},
+		"maintenance":          {maintenance: &metav1.Maintenance{}, next: "a", silence: time.Hour},
+		"maintenance of other": {maintenance: &metav1.Maintenance{}, next: "b", silence: time.Hour, want: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(c *cluster) {
+				c.change(2*time.Hour, func(o *Observation) {
+					o.Status.Machines = []*metav1.Machine{
+						{Name: "m1", Maintenance: test.maintenance, KnownDaemons: []*metav1.MachineDaemon{{Role: "metaserver", Name: "a"}}},
+					}
+				})
+				if test.alarm != nil {
+					c.raise(time.Minute, test.alarm)
+				}
+				c.heard = time.Now().Add(-test.silence)
+				c.failOver(test.next)
+				c.after(time.Minute)
+				all, _, _ := c.log.Incidents(c.t.Context(), 0, 100)
+				if got := slices.ContainsFunc(all, func(i events.Incident) bool { return i.Cause == alarm.NoMetaserver.ID }); got != test.want {
+					c.t.Errorf("incidents: %+v", all)
+				}
+			})
+		})
+	}
+}

@@ -13,6 +13,12 @@ import (
 // failoverMax is the longest time between two terms that counts as an ordinary failover.
 const failoverMax = 10 * time.Second
 
+// slowStoreMax is the longest time by which a slow etcd delays the storing of heartbeats (metastore.Store.CachePause).
+const slowStoreMax = time.Minute
+
+// clockAlarms mean that the times of two metaservers may not be comparable.
+var clockAlarms = []string{alarm.ChunkserverClock.ID, alarm.GatewayClock.ID, alarm.MachineClock.ID, alarm.MetaserverClock.ID}
+
 // termRecord describes the last term.
 type termRecord struct {
 	Metaserver  string `json:"metaserver"`
@@ -29,7 +35,7 @@ func (m *Monitor) observeTerm(s *status) {
 	}
 	m.terms.now[key] = r
 	if old.Metaserver != "" && old.BeganUnixNs != r.BeganUnixNs {
-		m.recordOutage(s, time.Unix(0, old.BeganUnixNs))
+		m.recordOutage(s, old)
 	}
 	text := fmt.Sprintf("Metaserver %s became active.", r.Metaserver)
 	switch old.Metaserver {
@@ -48,16 +54,23 @@ func (m *Monitor) observeTerm(s *status) {
 }
 
 // recordOutage adds the time before this term to the history, if it was long. Nobody could record it while it lasted.
-func (m *Monitor) recordOutage(s *status, lastBegan time.Time) {
+func (m *Monitor) recordOutage(s *status, last termRecord) {
 	since := m.o.LastHeard
-	if since.IsZero() || s.GetShutdown() != nil || m.silenceExplained(s) {
+	same := last.Metaserver == m.o.Name
+	inMaintenance := s.machines[s.machineOf[daemonName("metaserver", m.o.Name, 0)]].GetMaintenance() != nil
+	planned := s.GetShutdown() != nil || same && inMaintenance
+	if since.IsZero() || planned || m.silenceExplained(s) || !same && m.inherited(clockAlarms...) {
 		return
 	}
-	if lastBegan.After(since) {
+	if lastBegan := time.Unix(0, last.BeganUnixNs); lastBegan.After(since) {
 		since = lastBegan
 	}
 	lasted := m.began.Sub(since)
-	if lasted < m.o.LastHeardEvery+failoverMax {
+	ordinary := m.o.LastHeardEvery + failoverMax
+	if m.inherited(alarm.EtcdSlow.ID) {
+		ordinary += slowStoreMax
+	}
+	if lasted < ordinary {
 		return
 	}
 	const title = "No metadata service was available"
@@ -73,10 +86,16 @@ func (m *Monitor) recordOutage(s *status, lastBegan time.Time) {
 
 // silenceExplained reports whether the last term may have run without storing heartbeats: none arrived, or etcd rejected them.
 func (m *Monitor) silenceExplained(s *status) bool {
+	return m.inherited(alarm.NoGateway.ID, alarm.NoQuorum.ID) ||
+		slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool { return a.GetId() == alarm.EtcdFull.ID })
+}
+
+// inherited reports whether the last term has left an alarm with one of the ids. It is valid before the first observation ends.
+func (m *Monitor) inherited(ids ...string) bool {
 	for _, r := range m.alarms.now {
-		if r.ID == alarm.NoGateway.ID || r.ID == alarm.NoQuorum.ID {
+		if slices.Contains(ids, r.ID) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool { return a.GetId() == alarm.EtcdFull.ID })
+	return false
 }
