@@ -24,7 +24,7 @@ const (
 	// namesMax bounds the distinct elements of a list. It is the size of the longest one that a call acts on, an access list.
 	// Only DeleteOrphanedBackups acts on more, and logs each volume.
 	namesMax = 4096
-	// elementsMax bounds the lists of messages without names: the ranges of an export, the pieces of an import.
+	// elementsMax bounds the lists without names: the ranges of an export, the pieces of an import and their checksums.
 	elementsMax = 2
 )
 
@@ -133,9 +133,8 @@ func shortValue(f protoreflect.FieldDescriptor, v protoreflect.Value) protorefle
 
 // shortenList drops duplicates before it truncates a list, because a call may ignore them.
 func shortenList(f protoreflect.FieldDescriptor, list protoreflect.List) {
-	if f.Message() != nil && !hasText(f.Message()) {
+	if f.Kind() == protoreflect.Fixed32Kind || f.Message() != nil && !hasText(f.Message()) {
 		list.Truncate(min(list.Len(), elementsMax))
-		return
 	}
 	seen := map[string]bool{}
 	for n := 0; n < list.Len() && len(seen) < namesMax; n++ {

@@ -14,11 +14,16 @@ import (
 
 // TestPaddingHidesNothing: the audit entry of a padded request is short, and names what the call acts on.
 func TestPaddingHidesNothing(t *testing.T) {
+	var crcs []uint32
+	for n := range uint32(256) {
+		crcs = append(crcs, n)
+	}
 	for want, request := range map[string]proto.Message{
 		`"deleted":"payroll"`:       &metav1.DeleteVolumeRequest{Name: strings.Repeat("ä ", 3000), Deleted: "payroll"},
 		`017"`:                      &metav1.DeleteVolumeRequest{Deleted: strings.Repeat("0", 3000) + "17"},
 		`["gateway","metaserver"]`:  &metav1.InviteMachineRequest{Roles: append(slices.Repeat([]string{"gateway"}, 3000), "metaserver")},
 		`"volume_id":"3","cut":"4"`: &metav1.ReadSnapshotRequest{VolumeId: 3, Cut: 4, Ranges: slices.Repeat([]*metav1.Change{{Length: 1}}, 256)},
+		`"volume_id":"5"`:           &metav1.WriteImportRequest{VolumeId: 5, Pieces: []*metav1.ImportPiece{{Crcs: crcs}}},
 	} {
 		if got := requestText(request); !strings.Contains(got, want) || len(got) > 400 {
 			t.Errorf("%s lacks %s, or is long", got, want)
