@@ -9,7 +9,7 @@ import (
 )
 
 var (
-	diskStateDesc = desc("disk_state", "1 for the state of a disk: ok, slow, failed, missing, down, draining, removing, replaced or unknown.",
+	diskStateDesc = desc("disk_state", "1 for the state of a disk: ok, slow, failed, missing, down, draining, drained, removing, replaced or unknown.",
 		"disk", "machine", "state")
 	diskHealthDesc = desc("disk_health", "1 for the health of a disk's worst drive: ok, worn, failing or unknown.", "disk", "machine", "health")
 

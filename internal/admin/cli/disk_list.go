@@ -219,8 +219,8 @@ func diskList() *cobra.Command {
 	c.Long = c.Short + `.
 
 STATE is ok, slow, failed, missing (its machine does not find it), down,
-draining, removing, replaced or unknown. HEALTH is what SMART says about the
-drive: ok, worn, failing or unknown. WEAR is the used part of an SSD's rated
+draining, drained, removing, replaced or unknown. HEALTH is what SMART says of
+the drive: ok, worn, failing or unknown. WEAR is the used part of an SSD's rated
 life. The JSON output also has the drive's errors. A disk that is missing or down
 shows the device, model and serial number that it last had.
 
