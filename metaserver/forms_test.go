@@ -66,3 +66,28 @@ func TestReplicaCountsNeedConsent(t *testing.T) {
 		wantCode(t, err, codes.FailedPrecondition, "has 3 replicas in pool default, and would have only 1 in pool one")
 	})
 }
+
+// TestPurgeByNAA: the NAA reaches a deleted volume whose id is the name of another, and the audit log has its name.
+func TestPurgeByNAA(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := oneDisk(t)
+		admin, ctx := c.Admin, t.Context()
+		db := must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "db", Size: 1 << 30}))(t)
+		id := fmt.Sprint(db.GetId())
+		must(admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: id, Size: 1 << 30}))(t)
+		for _, name := range []string{"db", id} {
+			must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: name}))(t)
+		}
+		_, err := admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: id})
+		wantCode(t, err, codes.FailedPrecondition, "matches 2 deleted volumes")
+
+		must(admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Deleted: fmt.Sprintf("naa:%x", db.GetNaa())}))(t)
+		if got := auditOf(t, dial(t, c.meta.Address).Trust(), ""); !strings.Contains(got[0], `"volume_name":"db"`) {
+			t.Errorf("the audit log has %q", got)
+		}
+		left := must(admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true}))(t).GetVolumes()
+		if len(left) != 1 || left[0].GetName() != id {
+			t.Errorf("the trash has %v", left)
+		}
+	})
+}

@@ -2,6 +2,7 @@ package metarpc
 
 import (
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"strconv"
 	"strings"
@@ -161,13 +162,16 @@ func (t *activeTerm) snapshotName(volume string, cut uint64) string {
 	return ""
 }
 
-// deletedName returns the name of the volume in the trash whose id is given as text, if there is one.
+// deletedName returns the name of the volume in the trash whose id or NAA is given as text, if there is one.
 func (t *activeTerm) deletedName(text string) string {
-	if id, err := strconv.ParseUint(text, 10, 64); err == nil {
-		for _, v := range t.Catalog.ViewOfTrash().Trash {
-			if uint64(v.ID) == id {
-				return v.Name
-			}
+	id, err := strconv.ParseUint(text, 10, 64)
+	digits, isNAA := strings.CutPrefix(text, "naa:")
+	if err != nil && !isNAA {
+		return ""
+	}
+	for _, v := range t.Catalog.ViewOfTrash().Trash {
+		if uint64(v.ID) == id || strings.EqualFold(hex.EncodeToString(v.NAA[:]), digits) {
+			return v.Name
 		}
 	}
 	return ""
