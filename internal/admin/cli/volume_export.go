@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"os/signal"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -72,60 +74,7 @@ func volumeExport() *cobra.Command {
 	var force, zeroLost bool
 	c := newCommand("export VOLUME[@NAME] FILE", "Export a volume or a snapshot to a raw image", cobra.ExactArgs(2),
 		func(ctx context.Context, inv *invocation, args []string) error {
-			file := args[1]
-			toDevice := file != "-" && isBlockDevice(file)
-			if err := imagefile.CheckRawName(file); err != nil && !toDevice {
-				return err
-			}
-			source, temporary := args[0], !strings.Contains(args[0], "@")
-			if temporary {
-				taken, remove, err := inv.takeExportSnapshot(ctx, source)
-				if err != nil {
-					return err
-				}
-				defer remove()
-				source = taken
-			}
-			volume, name, err := parseSnapshotName(source)
-			if err != nil {
-				return err
-			}
-			m, err := findSnapshot(ctx, inv, volume, name)
-			if err != nil {
-				return err
-			}
-			release, err := holdSnapshot(ctx, inv, m)
-			if err != nil {
-				return err
-			}
-			defer release()
-			x := &exporter{inv: inv, m: m, zeroLost: zeroLost, temporary: temporary}
-			x.out = exportOut{Snapshot: volume + "@" + m.GetName(), File: file, SizeBytes: m.GetSize()}
-			if err := x.checkLost(ctx); err != nil {
-				return err
-			}
-			switch {
-			case file == "-":
-				err = x.toStream(ctx)
-				inv.Out = inv.Err
-			case toDevice:
-				err = inv.overwriteDevice(ctx, file, int64(m.GetSize()), x.logicalBlock(ctx), force, x.copy)
-			default:
-				err = x.toFile(ctx, force)
-			}
-			if err != nil {
-				return err
-			}
-			x.noteImport(ctx)
-			if x.out.Lost != nil && temporary {
-				inv.Err.Note("The image has zeroes in place of the lost ranges.")
-			} else if x.out.Lost != nil {
-				inv.Err.Note("The image has zeroes in place of the lost ranges. To list all of them: ashlar volume diff %s --to %s", volume, m.GetName())
-			}
-			return inv.Print(x.out, func(w io.Writer) {
-				writeRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", source, format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
-				x.out.Lost.write(w)
-			})
+			return exportVolume(ctx, inv, args[0], args[1], force, zeroLost)
 		})
 	c.Long = exportHelp + "\n\n" + latestSnapshotHelp
 	c.Example = "  ashlar volume export vm-1 vm-1.raw\n  ashlar volume export vm-1@monday /dev/sdx --force\n" +
@@ -136,9 +85,82 @@ func volumeExport() *cobra.Command {
 	return c
 }
 
+// exportVolume exports source, which is VOLUME or VOLUME@NAME.
+func exportVolume(ctx context.Context, inv *invocation, source, file string, force, zeroLost bool) error {
+	toDevice := file != "-" && isBlockDevice(file)
+	if err := imagefile.CheckRawName(file); err != nil && !toDevice {
+		return err
+	}
+	temporary := !strings.Contains(source, "@")
+	if temporary {
+		var stop context.CancelFunc
+		ctx, stop = untilHangup(ctx)
+		defer stop()
+		taken, remove, err := inv.takeExportSnapshot(ctx, source)
+		if err != nil {
+			return err
+		}
+		defer remove()
+		source = taken
+	}
+	volume, name, err := parseSnapshotName(source)
+	if err != nil {
+		return err
+	}
+	m, err := findSnapshot(ctx, inv, volume, name)
+	if err != nil {
+		return err
+	}
+	release, err := holdSnapshot(ctx, inv, m)
+	if err != nil {
+		return err
+	}
+	defer release()
+	x := &exporter{inv: inv, m: m, zeroLost: zeroLost, temporary: temporary}
+	x.out = exportOut{Snapshot: volume + "@" + m.GetName(), File: file, SizeBytes: m.GetSize()}
+	if err := x.checkLost(ctx); err != nil {
+		return err
+	}
+	switch {
+	case file == "-":
+		err = x.toStream(ctx)
+		inv.Out = inv.Err
+	case toDevice:
+		err = inv.overwriteDevice(ctx, file, int64(m.GetSize()), x.logicalBlock(ctx), force, x.copy)
+	default:
+		err = x.toFile(ctx, force)
+	}
+	if err != nil {
+		return err
+	}
+	x.noteImport(ctx)
+	if x.out.Lost != nil && temporary {
+		inv.Err.Note("The image has zeroes in place of the lost ranges.")
+	} else if x.out.Lost != nil {
+		inv.Err.Note("The image has zeroes in place of the lost ranges. To list all of them: ashlar volume diff %s --to %s", volume, m.GetName())
+	}
+	return inv.Print(x.out, func(w io.Writer) {
+		writeRow(w, fmt.Sprintf("snapshot %s exported: %s, of which %s were read", source, format.Size(m.GetSize()), format.Size(uint64(x.out.ReadBytes))))
+		x.out.Lost.write(w)
+	})
+}
+
+// untilHangup returns a context that also ends when the terminal closes, which would otherwise kill the process before it cleans up.
+func untilHangup(ctx context.Context) (context.Context, context.CancelFunc) {
+	if signal.Ignored(syscall.SIGHUP) { // nohup
+		return context.WithCancel(ctx)
+	}
+	return signal.NotifyContext(ctx, syscall.SIGHUP)
+}
+
 // takeExportSnapshot takes a snapshot for one export. It returns VOLUME@NAME, and the function that deletes the snapshot.
 func (inv *invocation) takeExportSnapshot(ctx context.Context, volume string) (snapshot string, remove func(), err error) {
-	volumes, name := []string{volume}, "export-"+strings.ToLower(rand.Text()[:8])
+	v, err := callWithTimeout(ctx, inv, inv.Admin.ShowVolume, &metav1.ShowVolumeRequest{Name: volume})
+	if err != nil {
+		return "", nil, err
+	}
+	volumes := []string{fmt.Sprintf("naa:%x", v.GetNaa())} // the volume may be renamed during the export
+	name := "export-" + strings.ToLower(rand.Text()[:8])
 	snapshot = volume + "@" + name
 	remove = func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), inv.Timeout)
@@ -148,7 +170,7 @@ func (inv *invocation) takeExportSnapshot(ctx context.Context, volume string) (s
 			inv.Err.Note("The snapshot of this export may be left (%s). To delete it: ashlar volume snapshot delete %s", status.Convert(err).Message(), snapshot)
 		}
 	}
-	if _, err := inv.Admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: volumes, Name: name}); err != nil {
+	if _, err := callWithTimeout(ctx, inv, inv.Admin.CreateSnapshot, &metav1.CreateSnapshotRequest{Volumes: volumes, Name: name}); err != nil {
 		if ctx.Err() != nil || status.Code(err) == codes.DeadlineExceeded { // it may have been taken
 			remove()
 		}

@@ -7,13 +7,23 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 )
 
 func isBlockDevice(file string) bool {
 	info, err := os.Stat(file)
 	return err == nil && info.Mode().Type() == fs.ModeDevice
+}
+
+// namesDevice reports whether a path is among the device nodes. A file there would be in memory.
+func namesDevice(file string) bool {
+	path, err := filepath.Abs(file)
+	return err == nil && strings.HasPrefix(path, "/dev/") && !strings.HasPrefix(path, "/dev/shm/")
 }
 
 // overwriteDevice has fill write the image of a volume to a block device. logicalBlock is that of the volume, or 0 if it is unknown.
@@ -30,6 +40,13 @@ func (inv *invocation) overwriteDevice(
 		return err
 	}
 	defer f.Close() //nolint:errcheck // end has synced the data
+	node, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	if reason := disks.OpenElsewhere(node); reason != "" { // a virtual machine does not claim its disk
+		return fmt.Errorf("%s %s: stop that process, or choose another device", name, reason)
+	}
 	capacity, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
 		return err

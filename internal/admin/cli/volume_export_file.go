@@ -74,6 +74,8 @@ type partFile struct {
 // openPartFile creates FILE.part, or reopens it to resume an earlier export.
 func openPartFile(ctx context.Context, file string, m *metav1.Snapshot, force bool) (*partFile, error) {
 	switch info, err := os.Stat(file); {
+	case errors.Is(err, fs.ErrNotExist) && namesDevice(file):
+		return nil, fmt.Errorf("there is no device %s: see lsblk", file)
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return nil, err

@@ -242,6 +242,17 @@ func (Host) checkUnopened(d blockdev.Device) error {
 	return nil
 }
 
+// OpenElsewhere returns "is open in process PID (NAME)" if another process keeps a block device open, and otherwise "".
+func OpenElsewhere(node fs.FileInfo) string {
+	_, err := retryWhileBusy(func() (deviceContent, error) {
+		return deviceContent{}, Host{}.checkUnopened(blockdev.Device{Number: deviceNumber(node)})
+	})
+	if refusal, ok := errors.AsType[*unusableError](err); ok {
+		return refusal.reason
+	}
+	return ""
+}
+
 func deviceNumber(info fs.FileInfo) string {
 	n := fileStat(info).Rdev
 	return fmt.Sprintf("%d:%d", unix.Major(n), unix.Minor(n))
