@@ -55,7 +55,8 @@ func (b *tab) fakeCluster(file string) *fake {
 	return f
 }
 
-// load replaces the replies with those of a file in testdata, which has one for each method of the service Admin.
+// load replaces the replies with those of a file in testdata, which has one for each method of the service Admin,
+// and may have one for ShowCaller.
 func (f *fake) load(file string) {
 	text, err := os.ReadFile(filepath.Join("testdata", file))
 	e2e.Must(f.b.t, err)
@@ -64,7 +65,11 @@ func (f *fake) load(file string) {
 	replies := map[string]proto.Message{}
 	methods := metav1.File_api_meta_v1_meta_proto.Services().ByName("Admin").Methods()
 	for method, reply := range all {
-		replies[method] = dynamicpb.NewMessage(methods.ByName(protoreflect.Name(method)).Output())
+		if method == "ShowCaller" {
+			replies[method] = &metav1.User{}
+		} else {
+			replies[method] = dynamicpb.NewMessage(methods.ByName(protoreflect.Name(method)).Output())
+		}
 		e2e.Must(f.b.t, protojson.Unmarshal(reply, replies[method]))
 	}
 	f.replies.Store(&replies)
