@@ -3,7 +3,11 @@
 package browser
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
@@ -32,11 +36,21 @@ func TestConsoleTasks(t *testing.T) {
 	b.press("Remove", "moves to other disks")
 	b.fill("Type", "4")
 	b.press("Remove", "Now stop chunkserver 4")
-	for range 2 { // first the disk is waiting for its daemon to stop, and then it is gone
+	restart := func() (skipped bool) {
 		e2e.Must(t, b.cl.Stop())
 		e2e.Must(t, b.cl.Restart(t.Context()))
-		b.open("/disk-removal?id=4", "Disk 4 is no longer in the cluster")
-		b.open("/events", "Disk 4 on dev left the cluster")
+		out, err := os.ReadFile(filepath.Join(b.cl.Dir(), "dev.out"))
+		e2e.Must(t, err)
+		return strings.Contains(string(out), "chunkserver-4 is not started")
 	}
+	// Copysets keep a removed peer on record for a while. Right after a start, nothing shows that they do not need it.
+	for end := time.Now().Add(3 * time.Minute); !restart(); time.Sleep(15 * time.Second) {
+		if time.Now().After(end) {
+			t.Fatal("the removed disk is still started")
+		}
+	}
+	b.open("/disk-removal?id=4", "Disk 4 is no longer in the cluster")
+	restart()
+	b.open("/events", "Disk 4 on dev left the cluster")
 	b.open("/", "3 of 3 up")
 }
