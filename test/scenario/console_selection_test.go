@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -25,23 +26,29 @@ func TestConsoleSelection(t *testing.T) {
 			token := strings.TrimSpace(r.run("user create %s", user))
 			return []string{"Cookie", d.signIn("do=token&token=" + url.QueryEscape(token))}
 		}
+		pick := func(names ...string) (fields string) {
+			for _, name := range names {
+				fields += fmt.Sprint("&volume=", r.shown(name).GetId())
+			}
+			return fields
+		}
 		viewer, tenant := as("viewer --role viewer"), as("tenant --role operator --prefix t- --existing")
 
-		d.ask("/delete-volumes", "do=delete&volume=t-a&volume=t-b&typed=delete+2+volumes", 403, "Deleted 0 of 2 volumes", viewer...)
-		d.ask("/snapshot-volumes", "do=snapshot&volume=t-a&snapshot=s", 403, "has the role viewer", viewer...)
-		d.ask("/delete-volumes", "do=delete&volume=payroll&typed=delete+1+volume", 403, "Deleted 0 of 1 volume", tenant...)
-		d.ask("/snapshot-volumes", "do=snapshot&volume=t-a&volume=payroll&snapshot=s", 403, "is limited to", tenant...)
+		d.ask("/delete-volumes", "do=delete&typed=delete+2+volumes"+pick("t-a", "t-b"), 403, "Deleted 0 of 2 volumes", viewer...)
+		d.ask("/snapshot-volumes", "do=snapshot&snapshot=s"+pick("t-a"), 403, "has the role viewer", viewer...)
+		d.ask("/delete-volumes", "do=delete&typed=delete+1+volume"+pick("payroll"), 400, "some of the selected volumes are gone", tenant...)
+		d.ask("/snapshot-volumes", "do=snapshot&snapshot=s"+pick("t-a", "payroll"), 400, "some of the selected volumes are gone", tenant...)
 		d.ask("/snapshot-volumes", "do=snapshot&snapshot=s", 400, "", tenant...)
 
 		d.ask("/confirm?loss=delete&name=t-import", "", 200, "the trash does not keep an unfinished import", tenant...)
 		d.ask("/confirm?loss=delete&name=t-a", "", 200, "It can be restored from the trash", tenant...)
 
-		const all = "do=review&volume=t-a&volume=t-b&volume=t-c&volume=t-import"
-		d.ask("/snapshot-volumes", all, 200, "Take a snapshot of 3 volumes", tenant...)
-		d.ask("/snapshot-volumes", "do=snapshot&volume=t-a&volume=t-b&volume=t-c&snapshot=s", 303, "", tenant...)
-		d.ask("/delete-volumes", all, 200, "“delete 3 volumes”", tenant...)
+		all := pick("t-a", "t-b", "t-c", "t-import")
+		d.ask("/snapshot-volumes?"+all, "", 200, "Take a snapshot of 3 volumes", tenant...)
+		d.ask("/snapshot-volumes", "do=snapshot&snapshot=s"+pick("t-a", "t-b", "t-c"), 303, "", tenant...)
+		d.ask("/delete-volumes?"+all, "", 200, "“delete 3 volumes”", tenant...)
 		host := r.Attach("t-b")
-		d.ask("/delete-volumes", "do=delete&volume=t-a&volume=t-b&volume=t-c&typed=delete+3+volumes", 400, "Deleted 2 of 3 volumes: t-a, t-c", tenant...)
+		d.ask("/delete-volumes", "do=delete&typed=delete+3+volumes"+pick("t-a", "t-b", "t-c"), 400, "Deleted 2 of 3 volumes: t-a, t-c", tenant...)
 		_, err = host.WriteAt(make([]byte, 4096), 0)
 		must(t, err)
 		listed := r.run("volume list")

@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"fmt"
 	"net/url"
 	"regexp"
 	"strings"
@@ -22,7 +23,8 @@ type harmful struct {
 	address, form string
 }
 
-// harmfulOperations are for the cluster of TestHarmIsRefused. HOST, OTHER, GROUP and SPARE stand for iSCSI names.
+// harmfulOperations are for the cluster of TestHarmIsRefused. HOST, OTHER, GROUP and SPARE stand for iSCSI names, and
+// BOUND for the id of that volume.
 var harmfulOperations = []harmful{
 	{
 		"reuse a LUN", "could overwrite the new volume", "--force", "target map spare new --lun 0",
@@ -30,7 +32,7 @@ var harmfulOperations = []harmful{
 	},
 	{
 		"map a bound volume", "another writer", "--shared", "target map spare bound",
-		"Admin/MapVolumes", `{"iqn": "spare", "volumes": ["bound"]}`, "/add-volumes?iqn=SPARE", "do=map&volume=bound",
+		"Admin/MapVolumes", `{"iqn": "spare", "volumes": ["bound"]}`, "/add-volumes?iqn=SPARE", "do=map&volume=BOUND",
 	},
 	{
 		"map a group's volume at a chosen LUN", "another writer", "--shared", "target map spare a --lun 7",
@@ -131,7 +133,8 @@ func TestHarmIsRefused(t *testing.T) {
 		token := strings.TrimSpace(r.run("user create admin --role admin"))
 		d := r.startConsole(consoleAddress)
 		cookie := d.signIn("do=token&token=" + url.QueryEscape(token))
-		fill := strings.NewReplacer("HOST", hostName, "OTHER", other, "GROUP", group, "SPARE", spare).Replace
+		bound := fmt.Sprint(r.shown("bound").GetId())
+		fill := strings.NewReplacer("HOST", hostName, "OTHER", other, "GROUP", group, "SPARE", spare, "BOUND", bound).Replace
 		state := func() string {
 			return r.run("target list -o json") + r.run("volume list | columns NAME SIZE") + r.run("volume snapshot list bound | count") +
 				r.run("volume reservation show a -o json") + r.run("disk list | columns ID") + r.run("machine list | count") + r.run("user list | count")

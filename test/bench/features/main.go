@@ -94,6 +94,10 @@ func (s *site) perform(ctx context.Context, o operation, request string, send se
 	if _, err := s.command(ctx, o.before); err != nil {
 		return cost{}, err
 	}
+	request, err := s.withID(ctx, request, o.picked)
+	if err != nil {
+		return cost{}, err
+	}
 	var out string
 	c, err := s.measure(func() (err error) { out, err = send(ctx, request); return err })
 	switch {

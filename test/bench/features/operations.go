@@ -6,6 +6,7 @@ package main
 //	$LAST        the last volume of the site file
 //	$TARGET      the iSCSI name of the host group group-0
 //	$BACKUP      the id of the backup of the volumes db and log
+//	$ID          the id of the volume in picked
 //	$DIR         the cluster's directory
 type operation struct {
 	name string
@@ -13,6 +14,8 @@ type operation struct {
 	before string
 	// The request for each interface that has the operation, as the method of site with the same name takes it.
 	command, call, page, scrape string
+	// picked is the volume that the page's form selects.
+	picked string
 	// want is a regular expression for the response, or for the output of the commands in check, if there are any.
 	check, want string
 	// refused means that the request has to fail, with an error that matches want.
@@ -98,17 +101,17 @@ var operations = []operation{
 		call: `Admin/ShowHostSecrets {"iqn":"$TARGET","host":"host-0-0"}`, page: "/script?iqn=$TARGET&system=linux&host=host-0-0", want: "host-0-0",
 	},
 	{name: "target script, QEMU", command: "target script group-0 --system qemu --host host-0-0", want: "file.lun=9"},
-	{name: "choose volumes to map", page: "/add-volumes?iqn=$TARGET", want: `value="db"`},
+	{name: "choose volumes to map", page: "/add-volumes?iqn=$TARGET", want: `<span>db<`},
 	{
 		name: "map", before: newVolume + newTarget, command: "target map iqn.2026-12.com.example:target-$NEW $NEW",
-		call:  `Admin/MapVolumes {"iqn":"iqn.2026-12.com.example:target-$NEW","volumes":["$NEW"]}`,
-		page:  "/add-volumes do=map&iqn=iqn.2026-12.com.example:target-$NEW&volume=$NEW",
+		call: `Admin/MapVolumes {"iqn":"iqn.2026-12.com.example:target-$NEW","volumes":["$NEW"]}`,
+		page: "/add-volumes do=map&iqn=iqn.2026-12.com.example:target-$NEW&volume=$ID", picked: "$NEW",
 		check: "volume show $NEW", want: "target-$NEW",
 	},
 	{
 		name: "map, refused", before: newTarget, command: "target map iqn.2026-12.com.example:target-$NEW $LAST",
-		call:    `Admin/MapVolumes {"iqn":"iqn.2026-12.com.example:target-$NEW","volumes":["$LAST"]}`,
-		page:    "/add-volumes do=map&iqn=iqn.2026-12.com.example:target-$NEW&volume=$LAST",
+		call: `Admin/MapVolumes {"iqn":"iqn.2026-12.com.example:target-$NEW","volumes":["$LAST"]}`,
+		page: "/add-volumes do=map&iqn=iqn.2026-12.com.example:target-$NEW&volume=$ID", picked: "$LAST",
 		refused: true, want: "another writer",
 	},
 	{

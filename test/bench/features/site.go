@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -49,6 +50,20 @@ func (s *site) expand(text string) string {
 		"$NEW", fmt.Sprintf("new%dx", s.runs), "$LAST", harness.VolumeName(s.volumes-1),
 		"$TARGET", s.target, "$BACKUP", s.backup, "$DIR", s.c.Dir(),
 	).Replace(text)
+}
+
+// withID replaces $ID in a request with the id of a volume.
+func (s *site) withID(ctx context.Context, request, volume string) (string, error) {
+	if !strings.Contains(request, "$ID") {
+		return request, nil
+	}
+	out, err := s.command(ctx, "volume show -o json "+volume)
+	if err != nil {
+		return "", err
+	}
+	var shown struct{ ID uint64 }
+	err = json.Unmarshal([]byte(out), &shown)
+	return strings.ReplaceAll(request, "$ID", strconv.FormatUint(shown.ID, 10)), err
 }
 
 // populate creates the site, and adds the cost of each step to the table.
