@@ -109,18 +109,22 @@ func TestFaultInstalledCluster(t *testing.T) {
 	m3.join(tokens[1])
 	m3.run(readme(t, "ashlar status"))
 	m2.run(readme(t, "ashlar volume create"))
-	var binding struct {
-		Target     string
-		Portals    []string
+	m2.run(readme(t, "ashlar target create"))
+	m2.run(readme(t, "ashlar target map"))
+	script := m2.run("cd /srv && " + readme(t, "ashlar target script") + " && cat scripts/h1.sh")
+	var access struct {
+		IQN        string
 		ChapUser   string `json:"chap_user"`
 		ChapSecret string `json:"chap_secret"`
 	}
-	m2.runJSON(readme(t, "ashlar volume bind"), &binding)
-	slices.Sort(binding.Portals)
-	if !slices.Equal(binding.Portals, []string{m1.portal(), m2.portal(), m3.portal()}) {
-		t.Fatalf("the host is given the portals %q", binding.Portals)
+	m2.runJSON("ashlar target show prod", &access)
+	m2.runJSON("ashlar target script prod --system linux --host h1", &access)
+	for _, want := range []string{m1.portal(), m2.portal(), m3.portal(), access.IQN, access.ChapSecret} {
+		if want == "" || !strings.Contains(script, want) {
+			t.Fatalf("the host's script lacks %q", want)
+		}
 	}
-	login := initiator.Config{Target: binding.Target, Name: readmeHost, ChapUser: binding.ChapUser, ChapSecret: binding.ChapSecret}
+	login := initiator.Config{Target: access.IQN, Name: readmeHost, ChapUser: access.ChapUser, ChapSecret: access.ChapSecret}
 	h := attachWith(t, login, m1.portal(), m2.portal())
 	m1.awaitCluster(m1, m2, m3)
 	if _, _, err := m1.try("ashlar volume list --identity-dir '' --meta " + m1.address + ":7400"); err == nil {
