@@ -11,7 +11,7 @@ import eventlet.wsgi
 
 
 def multipath_settings():
-    """Return the settings of docs/reference/linux.md, changed as docs/openstack.md says."""
+    """Return the manual's multipath settings, changed as docs/openstack.md says."""
     page = Path(rig.SETTINGS["root"], "docs/reference/linux.md").read_text()
     settings = re.search(r"```conf\n(devices .*?)```", page, re.DOTALL)[1]
     retry = re.search(r"no_path_retry \d+", rig.PAGE)[0]
