@@ -78,6 +78,23 @@ func TestDrainMachine(t *testing.T) {
 	})
 }
 
+// A new term knows no sessions until the gateways have reported them.
+func TestDrainNamesHostWithOnePath(t *testing.T) {
+	test(t, func(t *testing.T) {
+		c := newCluster(t, 4)
+		c.CreateVolume("db", 1<<20)
+		c.must(errorOf(c.Attach("db").WriteAt(make([]byte, 4096), 0)))
+		request := &metav1.DrainMachineRequest{Name: c.machines[0].Name}
+		for range 5 {
+			c.failover()
+			reply, err := c.Admin.DrainMachine(c.ctx, request)
+			c.must(err)
+			says(t, reply.GetWarnings(), "host-1", "lose the last path")
+			time.Sleep(1300 * time.Millisecond) // the next term begins at another point of the reports' period
+		}
+	})
+}
+
 func TestOperatorCannotCancelRemoval(t *testing.T) {
 	test(t, func(t *testing.T) {
 		c := startCluster(t, testcluster.Config{Metaservers: 1, Chunkservers: 4}, 0)

@@ -219,7 +219,10 @@ func (a *adminServer) DrainMachine(ctx context.Context, r *metav1.DrainMachineRe
 		return nil, err
 	}
 	if !r.GetCancel() {
-		known := func() bool { return t.Topology.Heard() && (!t.EtcdMembers.Builtin() || t.EtcdMembers.View() != nil) }
+		known := func() bool {
+			_, silentGateways := a.s.stopState(t.Term, nil).Hosts(time.Time{})
+			return t.Topology.Heard() && len(silentGateways) == 0 && (!t.EtcdMembers.Builtin() || t.EtcdMembers.View() != nil)
+		}
 		if err := a.s.awaitReports(ctx, a.s.o.Identity.Now(), known); err != nil {
 			return nil, err
 		}
