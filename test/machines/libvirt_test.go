@@ -145,8 +145,8 @@ func (l *libvirtSite) outages() {
 }
 
 func (l *libvirtSite) resize() {
-	l.run(l.hv2, "Resize", 0)
-	l.hv2.inGuest(fmt.Sprintf("until [ $(blockdev --getsize64 /dev/disk/by-id/virtio-vm-1) = %d ]; do sleep .1; done", 40<<30))
+	l.run(l.hv2, "Resize", 0, "40G", "30G") // the site's pool is so small that 40G would need a confirmation
+	l.hv2.inGuest(fmt.Sprintf("until [ $(blockdev --getsize64 /dev/disk/by-id/virtio-vm-1) = %d ]; do sleep .1; done", 30<<30))
 }
 
 func (l *libvirtSite) discard() {
