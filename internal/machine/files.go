@@ -80,7 +80,7 @@ func (s *supervisor) collect(ctx context.Context, name string) *metav1.DaemonFil
 	case p == nil || p.running == nil:
 		add("metrics and profiles", nil, "the daemon is not running")
 	case p.admin != "":
-		out.Files = append(out.Files, fetchAll(ctx, p.admin)...)
+		out.Files = append(out.Files, s.fetchShared(ctx, p.admin)...)
 	case w.role != roleConsole:
 		add("metrics and profiles", nil, "the daemon has no admin-listen")
 	}
@@ -101,6 +101,12 @@ func (s *supervisor) describe(out *metav1.DaemonFiles, c *Config) {
 		&metav1.DaemonFile{Name: "machine.yaml", Content: config},
 		&metav1.DaemonFile{Name: "status.json", Content: status},
 		&metav1.DaemonFile{Name: "goroutines.txt", Content: goroutines.Bytes()})
+}
+
+// fetchShared is fetchAll, with one result for all calls that overlap. A daemon records only one CPU profile at a time.
+func (s *supervisor) fetchShared(ctx context.Context, admin string) []*metav1.DaemonFile {
+	files, _, _ := s.fetches.Do(admin, func() (any, error) { return fetchAll(ctx, admin), nil })
+	return files.([]*metav1.DaemonFile)
 }
 
 // fetchAll fetches the endpoints at the same time, so that one that hangs does not cost the others.

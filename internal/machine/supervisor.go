@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/singleflight"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
@@ -79,6 +80,9 @@ type supervisor struct {
 	removedID string
 	link      *link
 	address   addressCheck
+
+	// fetches are the running calls of fetchAll, by admin address.
+	fetches singleflight.Group
 
 	published atomic.Pointer[snapshot]
 	// summary is the last status line for systemd.
