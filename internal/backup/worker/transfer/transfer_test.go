@@ -23,6 +23,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	workerv1 "github.com/ashlar-storage/ashlar/api/worker/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/freeport"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
@@ -283,7 +284,7 @@ func TestFallback(t *testing.T) {
 	for reason, prepare := range map[string]func(*cluster, *ClientOptions){
 		"no worker is available": func(*cluster, *ClientOptions) {},
 		"a console":              func(c *cluster, o *ClientOptions) { c.addWorker(t, nil); o.NoWorkers = "a console" },
-		"connection refused":     func(c *cluster, _ *ClientOptions) { c.addWorker(t, nil).grpc.Stop() },
+		"connection refused":     func(c *cluster, _ *ClientOptions) { c.workers = []string{freeport.Address(t)} },
 		"unknown ticket":         func(c *cluster, _ *ClientOptions) { c.workers = []string{newCluster().addWorker(t, nil).address} },
 		"no route":               func(c *cluster, _ *ClientOptions) { c.addWorker(t, nil); c.chunkservers = errors.New("no route") },
 	} {
