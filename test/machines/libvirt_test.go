@@ -254,7 +254,7 @@ func (l *libvirtSite) refusals() {
 	hv.run("virsh dumpxml vm-1 | sed \"s/example:vm-1'/example:vm-1.2'/\" >/run/vm-1.xml; virsh define /run/vm-1.xml")
 	hv.run(start + " && virsh destroy vm-1")
 	l.fails(hv, "ashlar volume create vm-1 --size 1G", "already exists")
-	l.fails(hv, "ashlar volume bind vm-1 --to iqn.2026-11.com.example:vm-3", "volume vm-1 is bound to")
+	l.fails(hv, "ashlar volume bind vm-1 --to iqn.2026-11.com.example:vm-3", `volume "vm-1" is bound to`)
 	l.fails(hv, "virsh secret-define secret.xml", "already defined for use with")
 	hv.run(`cd; printf wrong-secret >wrong; virsh secret-set-value $(virsh secret-list | awk '/ashlar/ { print $1 }') --file wrong --plain`)
 	l.fails(hv, start, "Authentication failure(513)")
