@@ -5,7 +5,7 @@ package faults
 import (
 	"bytes"
 	"context"
-	"fmt"
+	"encoding/json"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -75,12 +75,24 @@ func TestFaultClosing(t *testing.T) {
 // shifted builds the program with a clock for certificates that is off by the time in the environment variable SHIFT.
 func shifted(t *testing.T) string {
 	dir := t.TempDir()
-	main, err := filepath.Abs("../../cmd/ashlar")
+	root, err := filepath.Abs("../..")
 	e2e.Must(t, err)
-	shift, err := filepath.Abs("testdata/shift.go.txt")
+	pkg := root + "/storage/trust/"
+	files := map[string]string{pkg + "shift.go": root + "/test/faults/testdata/shift.go.txt"}
+	for _, name := range []string{"identity.go", "request.go"} {
+		source, err := os.ReadFile(pkg + name)
+		e2e.Must(t, err)
+		const now = "time.Now()"
+		if n := bytes.Count(source, []byte(now)); n != 1 {
+			t.Fatalf("%s reads the clock %d times, want once", name, n)
+		}
+		files[pkg+name] = filepath.Join(dir, name)
+		e2e.Must(t, os.WriteFile(files[pkg+name], bytes.Replace(source, []byte(now), []byte(now+".Add(shift)"), 1), 0o600))
+	}
+	overlay, err := json.Marshal(map[string]any{"Replace": files})
 	e2e.Must(t, err)
-	e2e.Must(t, os.WriteFile(dir+"/overlay.json", fmt.Appendf(nil, `{"Replace": {%q: %q}}`, main+"/shift.go", shift), 0o600))
-	e2e.Tool(t, 5*time.Minute, "go", "build", "-ldflags=-s", "-overlay", dir+"/overlay.json", "-o", dir+"/ashlar", main)
+	e2e.Must(t, os.WriteFile(dir+"/overlay.json", overlay, 0o600))
+	e2e.Tool(t, 15*time.Minute, "go", "build", "-ldflags=-s", "-overlay", dir+"/overlay.json", "-o", dir+"/ashlar", root+"/cmd/ashlar")
 	return dir + "/ashlar"
 }
 
@@ -202,7 +214,9 @@ func TestFaultTrustInterrupted(t *testing.T) {
 	f.refused("script", "recover --yes --metadata-file "+f.path("backup.gz"), "needs a certificate or token")
 	f.on("m1", "recover --yes --older --metadata-file "+f.path("backup.gz"))
 	f.refused("thief", "volume list", "ashlar machine join")
-	f.on("m1", "machine remove --yes thief") // its record is back, and the new rotation waits for it
+	if list := f.on("m1", "machine list"); strings.Contains(list, "thief") {
+		t.Errorf("the restore has brought back a removed machine:\n%s", list)
+	}
 	f.await("the authority whose key was lost is replaced", rotated)
 	e2e.Says(t, f.on("anna", "cluster settings"), "closed")
 	e2e.Says(t, f.on("m1", "cluster audit"), "CreateVolume", "Restore")
