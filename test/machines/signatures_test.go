@@ -37,13 +37,15 @@ const (
 // libblkid looks at three parts of a data disk:
 //   - The first 96 KiB are XFS's metadata, which no guest reaches.
 //   - The raft log follows. The guest aims its writes at each signature that belongs there.
-//   - The end gets data only after a long use. The test puts those signatures into the free space there, as deleted data would leave them.
+//   - The end gets data only after a long use, and only in a file system that fills its device, as those of earlier releases do. The
+//     test puts those signatures into the free space there, as deleted data would leave them.
 func TestGuestSignatures(t *testing.T) {
-	testenv.Need(t, "wipefs", "blkid", "partx", "cryptsetup")
+	testenv.Need(t, "wipefs", "blkid", "partx", "cryptsetup", "xfs_growfs")
 	s := newSite(t)
 	machines, devices := s.threeWithShortLogs()
 	var images []string
 	for _, m := range machines {
+		m.run("xfs_growfs " + disk2) // to the end of the device
 		images = append(images, filepath.Join(s.dir, "DISK-"+m.name+".img"))
 	}
 	samples := maps.Clone(signatureSamples)
