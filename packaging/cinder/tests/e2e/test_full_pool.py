@@ -19,18 +19,18 @@ class FullPool(rig.Case):
 
         # Until the next report, the scheduler sends requests to the driver.
         failed = self.volume(status="error")
-        snapshot = self.snapshot(small, status="error")
-        for kind, key in (("volume", failed), ("snapshot", snapshot)):
-            self.assertIn("The storage pool is full", self.reason(kind, key))
+        snapshot = self.snapshot(small)  # takes no space
+        self.assertIn("The storage pool is full", self.reason("volume", failed))
         self.assertIn("Driver failed to create the volume", self.messages(failed))
         self.assertEqual(self.cloud.report()["free_capacity_gb"], 0)
         unscheduled = self.volume(status="error")
         self.assertIn("available weighted backend", self.messages(unscheduled))
         self.holds(small, 1)
 
-        # The cluster purges the trash to free space.
+        # A deleted volume keeps its space until it leaves the trash.
         self.delete("snapshot", snapshot)
         self.delete("volume", volume, failed, unscheduled)
+        rig.ashlar(f"volume purge cinder-volume-{volume}")
         rig.eventually("space", lambda: self.cloud.report()["free_capacity_gb"] > 0.1)
         self.delete("volume", self.volume(), small)
         self.nothing_left()
