@@ -20,7 +20,7 @@ func TestFaultLimit(t *testing.T) {
 	host.Client.Close()
 	f.user("anna", "operator")
 	f.user("ben", "viewer")
-	f.on("m1", "target allow "+fleetTarget+" --initiator *")
+	f.on("m1", "target allow "+fleetTarget+" --initiator * --yes")
 	f.refused("ben", "volume limit payroll --iops 100", "operator")
 	f.on("anna", "volume limit payroll --bandwidth 10MiB")
 	e2e.Says(t, f.on("ben", "volume limit payroll"), "10MiB/s")

@@ -117,7 +117,7 @@ func TestFaultVanishedDisk(t *testing.T) {
 	e2e.MountDisk(t, dir)
 	began := time.Now()
 	e2e.Must(t, cl.StartRole(t.Context(), before[id].role))
-	e2e.Admin(t, cl, "disk", "remove", fmt.Sprint(id), "--anyway")
+	e2e.Admin(t, cl, "disk", "remove", fmt.Sprint(id), "--anyway", "--yes")
 	for moved := false; !moved; time.Sleep(200 * time.Millisecond) {
 		moved = true
 		for _, c := range copysets(t, cl) {

@@ -84,7 +84,7 @@ func TestQEMUBind(t *testing.T) {
 	script += fmt.Sprintf(`printf '%squit\n' | %s%s -S -nodefaults -display none -monitor stdio`, monitor, program, options)
 	out := e2e.Tool(t, time.Minute, "sh", "-e", "-c", script)
 	for i, target := range targets {
-		e2e.Admin(t, cl, "target", "allow", target, "--initiator", "*")
+		e2e.Admin(t, cl, "target", "allow", target, "--initiator", "*", "--shared", "--yes")
 		url := fmt.Sprintf("iscsi://%s/%s/0", cl.Portals[0], target)
 		if read, err := e2e.Try(t, time.Minute, "qemu-io", "-f", "raw", "-c", fmt.Sprintf("read -P %d 0 4k", i+1), url); err != nil {
 			t.Errorf("the write of the VM is not in volume %d: %v\n%s\n%s", i, err, read, out)

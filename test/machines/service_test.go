@@ -134,7 +134,7 @@ func TestFaultServiceStartsAnyway(t *testing.T) {
 	awaitState("^m2 .* up ")
 	m2.run(`test $(grep -la 'config./proc/self/fd/[3]' /proc/[0-9]*/cmdline | wc -l) = 2; rm /var/lib/fill.*`)
 
-	m1.retry("ashlar machine remove m2 --force")
+	m1.retry("ashlar machine remove m2 --force --yes")
 	const noDaemons = `! grep -la '^ashlar.\(chunkserver\|gateway\)' /proc/[0-9]*/cmdline | grep .`
 	m2.awaitLog("this machine was removed")
 	m2.retry(noDaemons)
