@@ -332,7 +332,7 @@ step_container() {
       for t in iscsiadm multipath multipathd dmsetup; do mount --bind /dev/null /sbin/$t; done; exec "$@"' sh "$@"
   }
   dev=$(ashlar host attach b)
-  multipath -f "${dev##*/}"
+  await 60 multipath -f "${dev##*/}" # udev may still have it open
   iscsiadm -m node -T "$(field b .target)" --logout
   inside ashlar host repair
   is "$(field b '"\(.state) \(.paths | length)"')" "healthy 3"

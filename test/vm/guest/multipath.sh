@@ -187,6 +187,7 @@ e2fsck -fn "$map"
 mount -o noatime "$map" /mnt
 (cd /mnt && sha256sum --quiet -c /run/sums)
 umount /mnt
+udevadm settle # its probe after the unmount holds the map open
 multipath -f "${map##*/}"
 iscsiadm -m node -T "$iqn" --logout
 if dmesg | grep -E 'Buffer I/O error|I/O error, dev dm-|EXT4-fs (error|warning)'; then exit 1; fi
